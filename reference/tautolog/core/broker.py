@@ -14,7 +14,7 @@ from typing import Any
 from tautolog.core import api
 from tautolog.core.errors import ProtocolError
 from tautolog.core.messages._base import Message
-from tautolog.core.node import CONTROLLERS, Disconnect, Left, Peer, Ready, Reply, Request
+from tautolog.core.node import CONTROLLERS, ITSELF, Disconnect, Left, Peer, Ready, Reply, Request
 from tautolog.core.ports import Chance, Instant, Storage
 from tautolog.core.runtime import LocalToken
 from tautolog.core.services import Services
@@ -80,7 +80,9 @@ class Broker(Services):
 
     def _serve_itself(self, key: int, version: int, body: Message, client: Peer | None, token: LocalToken) -> None:
         """Execute a request of this node or of a client as the active controller."""
-        sender = Peer(-1, "" if client is None else client.host, CONTROLLERS)
+        sender = ITSELF
+        if client is not None and client is not ITSELF:
+            sender = Peer(ITSELF.connection, client.host, CONTROLLERS, client.principal, ITSELF)
         answer = api.for_nodes()[key, version](self, sender, Request(key, version, None, body, token))
         if answer is not None:
             self.reply(token, answer)

@@ -19,15 +19,13 @@ from tautolog.core.messages.describe_quorum import (
     DescribeQuorumResponse,
 )
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import CONTROLLERS, Answer, Durable, Failure, FailureKind, Outcome, Peer
+from tautolog.core.node import CONTROLLERS, ITSELF, Answer, Durable, Failure, FailureKind, Outcome, Peer
 from tautolog.core.quorum.member import TOPIC
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.runtime import LocalToken, Runtime, Then
 from tautolog.core.timers import Action, Timer
 
 CHANNEL: Final = "controller"
-ITSELF: Final = Peer(-1, "")
-"""The client of a request that a broker sends for itself, if usually clients send such requests."""
 DESCRIBE_QUORUM: Final = 55, (2, 2)
 _PARTITION: Final = DescribeQuorumRequestPartitionData(0)
 RETRY_MS: Final = 20

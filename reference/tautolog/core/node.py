@@ -29,6 +29,9 @@ METADATA_FOLDER: Final = "__cluster_metadata-0"
 CONTROLLERS: Final = "CONTROLLER"
 """The name of the listener that other nodes use."""
 
+ANONYMOUS: Final = "User:ANONYMOUS"
+"""The principal of a client without a login."""
+
 Token: TypeAlias = Any
 """The caller passes a token with each request and gets it back with the answer. The core does not use it."""
 
@@ -49,12 +52,20 @@ class Durable(IntEnum):
 class Peer:
     """The sender of a request: one connection to the broker.
 
-    `connection` is unique while a broker runs. `host` is the client's address as Kafka reports it (`/127.0.0.1`).
+    `connection` is unique while a broker runs. `host` is the client's address as Kafka reports it (`/127.0.0.1`). `principal` is
+    the result of the login (`User:alice`). In a forwarded request, `host` and `principal` are those of the client, and `forwarder` is
+    the node that has forwarded it.
     """
 
     connection: int
     host: str
     listener: str = "PLAINTEXT"
+    principal: str = ANONYMOUS
+    forwarder: Peer | None = None
+
+
+ITSELF: Final = Peer(-1, "", CONTROLLERS)
+"""The sender of a request that a node makes for itself. Another node sees the connection of this node as the sender."""
 
 
 class Request:
@@ -94,7 +105,7 @@ class Send:
 
 @attrs.frozen
 class Report:
-    """One line for the operator's log. `level` is `info`, `warning` or `error`."""
+    """One line for the operator's log. `level` is `info`, `warning`, `error`, or `audit` (`tautolog.core.security.audit`)."""
 
     level: str
     text: str

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, TypeAlias, cast
 
-from tautolog.core.channel import ITSELF, ControllerChannel
+from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.controller.config_changes import MIN_INSYNC
 from tautolog.core.errors import ErrorCode
@@ -22,7 +22,7 @@ from tautolog.core.messages.create_topics import (
 )
 from tautolog.core.metadata import names
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Answer, Outcome
+from tautolog.core.node import ITSELF, Answer, Outcome
 
 CREATE_TOPICS: Final = 19, (7, 7)
 TIMEOUT_MS: Final = 5000

@@ -1,32 +1,47 @@
 """Requests of clients that one node forwards to another (Kafka's Envelope, KIP-590).
 
 Only the active controller can handle some requests, but a client may send them to any broker. The broker forwards the client's
-request and address in an Envelope request. The controller then handles an ordinary request of that client. `wrap` and `unwrap` are
+request, principal and address in an Envelope request. The controller then handles an ordinary request of that client. `wrap` and `unwrap` are
 for the forwarding side, `opened` is for the receiving side.
 """
 
 from __future__ import annotations
 
 from ipaddress import ip_address
-from typing import Any, Final, cast
+from typing import Any, Final, NamedTuple, cast
 
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.envelope import EnvelopeRequest, EnvelopeResponse
-from tautolog.core.node import Call, Peer, Request
+from tautolog.core.node import CONTROLLERS, Call, Peer, Request
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.records.fields import BOOL, INT16, STRING, Layout
 from tautolog.wire.codec import decode_request, decode_response, encode_request, encode_response
 from tautolog.wire.frames import SIZE_BYTES
 
 ENVELOPE: Final = 58
-_ANONYMOUS: Final = b"\x00\x00\x05User\x0aANONYMOUS\x00\x00"
-"""Kafka's DefaultPrincipalData for a client without authentication."""
+
+
+class _Principal(NamedTuple):
+    """Kafka's DefaultPrincipalData."""
+
+    version: int
+    kind: str
+    name: str
+    token_authenticated: bool = False
+
+
+_PRINCIPAL: Final = Layout(_Principal, {"version": INT16, "kind": STRING, "name": STRING, "token_authenticated": BOOL})
 
 
 def wrap(call: Call, version: int) -> EnvelopeRequest:
     """Put a client's request into an envelope."""
     assert call.client is not None
     frame = b"".join(encode_request(call.key, version, 0, "forwarded", call.body))[SIZE_BYTES:]
-    return EnvelopeRequest(frame, _ANONYMOUS, _packed(call.client.host.removeprefix("/")))
+    kind, _, name = call.client.principal.partition(":")
+    return EnvelopeRequest(
+        frame, _PRINCIPAL.encode(_Principal(0, kind, name)), _packed(call.client.host.removeprefix("/"))
+    )
 
 
 def unwrap(key: int, version: int, answer: Message) -> Message | ErrorCode:
@@ -74,9 +89,21 @@ class _Token:
 
 def opened(sender: Peer, request: Request) -> tuple[Peer, Request]:
     """Return the client and its request from an envelope. Raises `ProtocolError`."""
+    if sender.listener != CONTROLLERS:
+        raise ProtocolError("only other nodes may forward requests")
     envelope = cast("EnvelopeRequest", request.body)
     key, version, _, client_id, body = decode_request(memoryview(bytearray(envelope.request_data)))
     if body is None:
         raise ProtocolError("a forwarded request cannot be read")
-    client = Peer(sender.connection, f"/{_host(bytes(envelope.client_host_address))}", sender.listener)
-    return client, Request(key, version, client_id, body, _Token(request.token, key, version))
+    return _client(sender, envelope), Request(key, version, client_id, body, _Token(request.token, key, version))
+
+
+def _client(sender: Peer, envelope: EnvelopeRequest) -> Peer:
+    if not envelope.client_host_address:
+        return sender  # the node has made the request for itself
+    try:
+        principal = _PRINCIPAL.decode(envelope.request_principal or b"")
+    except RecordsError:
+        raise ProtocolError("the principal of a forwarded request cannot be read") from None
+    host = f"/{_host(bytes(envelope.client_host_address))}"
+    return Peer(sender.connection, host, sender.listener, f"{principal.kind}:{principal.name}", sender)

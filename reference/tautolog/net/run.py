@@ -22,6 +22,7 @@ from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.node import CONTROLLERS
 from tautolog.core.quorum.records import Voter, VoterEndpoint
+from tautolog.core.security.audit import AUDIT
 from tautolog.core.services import CLIENTS
 from tautolog.net.clock import SystemChance, now
 from tautolog.net.directory import MARKER, Identity, Refused, claim, joined, kept_data, stopped_cleanly
@@ -189,7 +190,10 @@ def listen(host: str, port: int) -> socket.socket:
 
 
 def _say(level: str, text: str) -> None:
-    _log.log(_LEVELS[level], text)
+    if level == AUDIT:
+        _log.getChild(AUDIT).warning(text)
+    else:
+        _log.log(_LEVELS[level], text)
 
 
 def _fast_loop() -> Callable[[], asyncio.AbstractEventLoop] | None:

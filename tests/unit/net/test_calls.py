@@ -12,8 +12,9 @@ from tautolog.core.messages.api_versions import ApiVersionsResponse
 from tautolog.core.messages.envelope import EnvelopeRequest
 from tautolog.core.messages.fetch import FetchRequest
 from tautolog.core.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
-from tautolog.core.node import Answer, Call, FailureKind, Peer
+from tautolog.core.node import CONTROLLERS, ITSELF, Answer, Call, FailureKind, Peer
 from tautolog.net.calls import Calls
+from tautolog.net.listener import Limits
 from tautolog.net.run import listen
 from tautolog.wire.codec import encode_response
 
@@ -120,14 +121,17 @@ def test_unknown_api_key_is_unsupported(run):
 
 
 @pytest.mark.parametrize("host", ["/10.1.2.3", "/2001:db8::1"])
-def test_forwarded_request_has_the_address_of_its_client(run, host):
+def test_forwarded_request_has_the_address_and_the_principal_of_its_client(run, host):
     async def scenario():
-        async with SmallServer() as server:
-            caller = Caller(server.addresses["PLAINTEXT"])
-            client = Peer(77, host)
+        async with SmallServer(listeners={CONTROLLERS: Limits()}) as server:
+            caller = Caller(server.addresses[CONTROLLERS])
+            client = Peer(77, host, principal="User:CN=a:b")
             answer = await caller.outcome(caller.heartbeat(5, versions=(2, 9), client=client))
             assert (answer.version, answer.message.error_code) == (4, 5)
-            assert server.node.senders[-1].host == host
+            sender = server.node.senders[-1]
+            assert (sender.host, sender.principal, sender.forwarder.host) == (host, "User:CN=a:b", "/127.0.0.1")
+            await caller.outcome(caller.heartbeat(5, client=ITSELF))
+            assert server.node.senders[-1] == sender.forwarder
             elsewhere = caller.call(HeartbeatRequest(group_id="elsewhere"), client=client)
             assert (await caller.outcome(elsewhere)).message is ErrorCode.NOT_CONTROLLER
             caller.calls.close()
@@ -135,10 +139,21 @@ def test_forwarded_request_has_the_address_of_its_client(run, host):
     run(scenario())
 
 
-def test_invalid_envelope_closes_the_connection(run):
+def test_client_cannot_choose_a_principal_with_an_envelope(run):
     async def scenario():
         async with SmallServer() as server:
             caller = Caller(server.addresses["PLAINTEXT"])
+            outcome = await caller.outcome(caller.heartbeat(5, client=Peer(77, "/10.1.2.3", principal="User:admin")))
+            assert outcome.kind is FailureKind.RESET
+            caller.calls.close()
+
+    run(scenario())
+
+
+def test_invalid_envelope_closes_the_connection(run):
+    async def scenario():
+        async with SmallServer(listeners={CONTROLLERS: Limits()}) as server:
+            caller = Caller(server.addresses[CONTROLLERS])
             outcome = await caller.outcome(caller.call(EnvelopeRequest(b"no request"), key=ENVELOPE, versions=(0, 0)))
             assert outcome.kind is FailureKind.RESET
             assert not server.running.done()

@@ -1,0 +1,1 @@
+"""Logins, permissions and the audit log."""
