@@ -11,18 +11,22 @@ import logging
 import re
 import select
 import socket
+import ssl
 import struct
 import threading
 import time
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
+from tautolog.cli import client_config
 from tautolog.cli.errors import Usage
 from tautolog.core.errors import ErrorCode
+from tautolog.net.security import tls
 
 if TYPE_CHECKING:
     from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
@@ -52,11 +56,27 @@ class Failed(click.ClickException):
         click.echo(f"tautolog: {self.format_message()}", file=file, err=file is None)
 
 
-def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options `--bootstrap` and `-X`. The command gets them as one `cluster` argument."""
+command_config_option = click.option(
+    "--command-config",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    envvar="TAUTOLOG_COMMAND_CONFIG",
+    show_envvar=True,
+    help="Read client configs from a file with lines NAME=VALUE, such as those for TLS and SASL.",
+)
 
-    def wrapped(*args: Any, bootstrap: str, properties: tuple[str, ...], **kwargs: Any) -> Any:
-        return command(*args, cluster=Cluster(bootstrap, pairs(properties, "-X")), **kwargs)
+
+def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options `--bootstrap`, `--command-config` and `-X`. The command gets them as one `cluster` argument."""
+
+    def wrapped(
+        *args: Any, bootstrap: str, command_config: Path | None, properties: tuple[str, ...], **kwargs: Any
+    ) -> Any:
+        from_file = client_config.read(command_config)
+        configured = from_file.pop("bootstrap.servers", bootstrap)
+        if click.get_current_context().get_parameter_source("bootstrap") is click.core.ParameterSource.DEFAULT:
+            bootstrap = configured
+        return command(*args, cluster=Cluster(bootstrap, pairs(properties, "-X"), from_file), **kwargs)
 
     wrapped.__doc__ = command.__doc__
     wrapped.__name__ = command.__name__
@@ -77,7 +97,7 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
         multiple=True,
         help="Set a client config, by its name in Kafka, such as security.protocol=SASL_SSL. Repeatable.",
     )
-    return named(more(wrapped))
+    return named(command_config_option(more(wrapped)))
 
 
 def pairs(texts: tuple[str, ...], option: str) -> dict[str, str]:
@@ -92,14 +112,17 @@ def pairs(texts: tuple[str, ...], option: str) -> dict[str, str]:
 
 
 class Cluster:
-    """The cluster of a command. `str` gives its name for messages."""
+    """The cluster of a command. `str` gives its name for messages. `properties` override the configs `from_file`."""
 
-    def __init__(self, bootstrap: str, properties: dict[str, str]) -> None:
+    def __init__(self, bootstrap: str, properties: dict[str, str], from_file: dict[str, str] | None = None) -> None:
         self.addresses = [_address(part) for part in bootstrap.split(",") if part.strip()]
         if not self.addresses:
             raise Usage("--bootstrap is empty: give HOST:PORT")
         self.name = ",".join(f"{host}:{port}" for host, port in self.addresses)
-        self.properties = properties
+        self.security, self.properties = client_config.split((from_file or {}) | properties)
+        self._optional = [name for name in self.properties if name not in properties]
+        if self._optional:
+            client_config.unused([name for name in self._optional if not _is_client_config(name)])
 
     def __str__(self) -> str:
         return self.name
@@ -175,7 +198,7 @@ class Cluster:
         return f"{self} refused {what}{because} ({name})"
 
     def _connect(self, client: Callable[..., Any], config: dict[str, Any]) -> Any:
-        from kafka.errors import KafkaConfigurationError, KafkaError
+        from kafka.errors import KafkaConfigurationError, KafkaError, SaslAuthenticationFailedError
 
         options = {
             "bootstrap_servers": [f"{host}:{port}" for host, port in self.addresses],
@@ -190,16 +213,20 @@ class Cluster:
             return client(**options)
         except (KafkaConfigurationError, AssertionError, ValueError) as error:
             raise Usage(f"the client refuses its configuration: {error}") from None
+        except SaslAuthenticationFailedError as error:
+            raise Failed(f"{self} refused the login: {str(error).rpartition('Error: ')[2]}") from None
         except (KafkaError, OSError):
             raise self._silent() from None
 
     def _client_config(self, client: Any) -> dict[str, Any]:
-        """Return the `-X` pairs with the names and types of the client library."""
+        """Return the configs with the names and types of the client library."""
         known = client.DEFAULT_CONFIG
-        found: dict[str, Any] = {}
+        found = {} if self.security is None else client_config.for_kafka_python(self.security)
         for name, value in self.properties.items():
             key = name.replace(".", "_")
             if key not in known:
+                if name in self._optional:
+                    continue
                 raise Usage(f"-X {name}: the client has no config with this name")
             kind = type(known[key])
             try:
@@ -219,7 +246,17 @@ class Cluster:
             for host, port in self.addresses:
                 try:
                     connection = stack.enter_context(socket.create_connection((host, port), CONNECT_SECONDS))
+                    if self.security is not None and self.security.tls is not None:
+                        connection = stack.enter_context(
+                            self.security.tls.wrap_socket(connection, server_hostname=host)
+                        )
+                        connection.sendall(API_VERSIONS)
+                        connection.recv(1)  # in TLS 1.3, a broker refuses a certificate after the handshake
+                        return f"{host}:{port}"
                     connection.sendall(API_VERSIONS)
+                except ssl.SSLError as error:
+                    reason = tls.explain(error)
+                    continue
                 except OSError as error:
                     reason = "no answer in time" if isinstance(error, TimeoutError) else error.strerror or str(error)
                     continue
@@ -228,14 +265,17 @@ class Cluster:
                 if answered:
                     return asked[answered[0]]
             if not asked:
-                raise Failed(f"no broker can be reached at {self}: {reason.lower()}")
+                raise Failed(f"no broker can be reached at {self}: {reason[:1].lower()}{reason[1:]}")
             answered, _, _ = select.select(asked, [], [], ANSWER_SECONDS)
             if answered:
                 return asked[answered[0]]
         raise self._silent()
 
     def _silent(self) -> Failed:
-        return Failed(f"{self} accepts connections but does not answer as a Kafka broker")
+        hint = "if it needs TLS or a login, use --command-config"
+        if self.security is not None:
+            hint = "check security.protocol and sasl.mechanism"
+        return Failed(f"{self} accepts connections but does not answer as a Kafka broker; {hint}")
 
 
 _PLAIN: Final[dict[int, str]] = {
@@ -283,6 +323,13 @@ def _address(text: str) -> tuple[str, int]:
     if not host or not port.isdecimal() or not 0 < int(port) < 65536:
         raise Usage(f"--bootstrap: {text.strip()!r}: write HOST:PORT")
     return host.strip("[]"), int(port)
+
+
+def _is_client_config(name: str) -> bool:
+    _silence_client_log()
+    from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
+
+    return any(name.replace(".", "_") in one.DEFAULT_CONFIG for one in (KafkaAdminClient, KafkaConsumer, KafkaProducer))
 
 
 def _silence_client_log() -> None:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from tautolog.cli.config_files import read_settings
 from tautolog.cli.errors import BUG, DONE, Usage
 
 if TYPE_CHECKING:
@@ -253,60 +254,4 @@ def read_pairs(pairs: tuple[str, ...]) -> dict[str, str]:
         if not equals:
             raise Usage(f"--set {pair}: write NAME=VALUE, for example --set num.partitions=3")
         settings[name.strip()] = text.strip()
-    return settings
-
-
-def read_settings(path: Path | None) -> dict[str, str]:
-    """Read the configs of a file: TOML if its name ends in `.toml`, else the format of Kafka's server.properties."""
-    if path is None:
-        return {}
-    try:
-        text = path.read_text("utf-8")
-    except OSError as error:
-        raise Usage(f"--config {path}: {error.strerror}") from None
-    except UnicodeDecodeError:
-        raise Usage(f"--config {path}: not a text file") from None
-    return read_toml(path, text) if path.suffix == ".toml" else read_properties(path, text)
-
-
-def read_properties(path: Path, text: str) -> dict[str, str]:
-    r"""Read lines `NAME=VALUE` or `NAME: VALUE`. `#` and `!` begin a comment, `\` at the end continues the line.
-
-    >>> read_properties(Path("f"), "# mine\nnum.partitions=3\nlog.dirs: /a\n")
-    {'num.partitions': '3', 'log.dirs': '/a'}
-    """
-    settings = {}
-    for number, line in enumerate(text.replace("\\\n", "").splitlines(), 1):
-        entry = line.strip()
-        if not entry or entry[0] in "#!":
-            continue
-        cut = min((at for at in (entry.find("="), entry.find(":")) if at > 0), default=0)
-        if not cut:
-            raise Usage(f"--config {path}, line {number}: expected NAME=VALUE, found {entry}")
-        settings[entry[:cut].strip()] = entry[cut + 1 :].strip()
-    return settings
-
-
-def read_toml(path: Path, text: str) -> dict[str, str]:
-    """Read TOML. Names of tables are joined with dots: `[log] dirs = "/a"` sets `log.dirs`."""
-    import tomllib
-
-    try:
-        tables = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        raise Usage(f"--config {path}: {error}") from None
-    settings: dict[str, str] = {}
-
-    def flatten(prefix: str, value: object) -> None:
-        if isinstance(value, dict):
-            for name, inner in value.items():
-                flatten(f"{prefix}.{name}" if prefix else name, inner)
-        elif isinstance(value, bool):
-            settings[prefix] = str(value).lower()
-        elif isinstance(value, list):
-            settings[prefix] = ",".join(map(str, value))
-        else:
-            settings[prefix] = str(value)
-
-    flatten("", tables)
     return settings

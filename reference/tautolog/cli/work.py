@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING
 
 import click
 
+from tautolog.cli import client_config
 from tautolog.cli.errors import DONE, USAGE, Usage
-from tautolog.cli.remote import Failed
+from tautolog.cli.remote import Failed, command_config_option
 
 if TYPE_CHECKING:
     from tautolog.worker import Worker
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     envvar="TAUTOLOG_BOOTSTRAP",
     help="The Kafka cluster.  [default: setting of the worker]",
 )
+@command_config_option
 @click.option(
     "--store", metavar="URL", help="sqlite:///FILE, redis://HOST:PORT/N or memory:.  [default: setting of the worker]"
 )
@@ -51,6 +53,7 @@ def work(
     target: str,
     *,
     log_level: str,
+    command_config: Path | None,
     status: bool,
     supervisor: int | None,
     **settings: str | None,
@@ -64,6 +67,11 @@ def work(
     if log_level != "info":
         logging.getLogger("aiokafka").setLevel(logging.CRITICAL)  # the worker logs the important errors itself
     worker = load(target)
+    security, others = client_config.split(client_config.read(command_config))
+    worker.bootstrap = others.pop("bootstrap.servers", worker.bootstrap)
+    client_config.unused(list(others))
+    if security is not None:
+        worker.kafka |= client_config.for_aiokafka(security)
     for name, value in settings.items():
         if value is not None:
             setattr(worker, name, value)
@@ -76,6 +84,8 @@ def work(
         worker.scale, worker.metrics = 1, None  # the supervisor does both
     given = {"--log-level": log_level, **{f"--{name}": value for name, value in settings.items() if value is not None}}
     options = [text for name, value in given.items() if name not in {"--scale", "--metrics"} for text in (name, value)]
+    if command_config is not None:
+        options += ["--command-config", str(command_config)]
     context.exit(asyncio.run(run(worker, supervisor, [sys.executable, "-m", "tautolog", "work", target, *options])))
 
 

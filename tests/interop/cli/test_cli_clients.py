@@ -300,7 +300,7 @@ class TestProcesses:
             )
             free.listen()
             text = shell.fails("topic", "list", "--bootstrap", address)
-            assert text == f"{address} accepts connections but does not answer as a Kafka broker"
+            assert text.startswith(f"{address} accepts connections but does not answer as a Kafka broker")
 
     def test_address_that_hangs_does_not_stop_a_command(self, shell, orders):
         with ExitStack() as stack:

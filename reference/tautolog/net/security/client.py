@@ -1,0 +1,84 @@
+"""How a client connects: its protocol, its TLS context and its login, from Kafka's client configs."""
+
+from __future__ import annotations
+
+import base64
+import json
+from typing import Final
+from urllib.parse import quote_plus, unquote, urlencode, urlsplit
+
+from tautolog.net.security import tls
+from tautolog.net.security.settings import (
+    MAX_FILE_BYTES,
+    OAUTHBEARER,
+    PLAIN,
+    SecurityProtocol,
+    Settings,
+    SettingsError,
+    jaas_options,
+    read_file,
+)
+
+MECHANISMS: Final = (PLAIN, "SCRAM-SHA-256", "SCRAM-SHA-512", OAUTHBEARER)
+TOKEN_URL: Final = "sasl.oauthbearer.token.endpoint.url"  # noqa: S105  # the name of a config
+HTTP_SECONDS: Final = 10.0
+
+
+class ClientSecurity:
+    """`tls` is None without TLS, and `mechanism` is None without SASL. Wrong configs raise `SettingsError`."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.protocol = SecurityProtocol.read("security.protocol", settings.get("security.protocol", "PLAINTEXT"))
+        self.tls = tls.client_context(settings) if self.protocol.tls else None
+        self.mechanism = settings.get("sasl.mechanism", "").upper() if self.protocol.sasl else None
+        self._settings = settings
+        self._jaas = jaas_options(settings)
+        self.user = settings.get("sasl.username") or self._jaas.get("username", "")
+        self.password = settings.get("sasl.password") or self._jaas.get("password", "")
+        if self.mechanism is None:
+            return
+        if self.mechanism not in MECHANISMS:
+            raise SettingsError(f"{self.protocol.name} needs sasl.mechanism: choose {', '.join(MECHANISMS)}")
+        if self.mechanism == OAUTHBEARER:
+            if not settings.get(TOKEN_URL):
+                raise SettingsError(f"OAUTHBEARER needs {TOKEN_URL}: an https: address, or file:PATH with a token")
+        elif not (self.user and self.password):
+            raise SettingsError(f"{self.mechanism} needs a username and a password in sasl.jaas.config")
+
+    def token(self) -> str:
+        """Get a token for OAUTHBEARER: from a file, or with the client credentials grant of OAuth (RFC 6749)."""
+        url = self._settings[TOKEN_URL]
+        if url.startswith("file:"):
+            return read_url(TOKEN_URL, url).strip()
+        client = self._oauth("client.credentials.client.id", "clientId")
+        secret = self._oauth("client.credentials.client.secret", "clientSecret")
+        form = {"grant_type": "client_credentials"}
+        if scope := self._oauth("scope", "scope"):
+            form["scope"] = scope
+        text = read_url(TOKEN_URL, url, form, f"{quote_plus(client)}:{quote_plus(secret)}")
+        try:
+            return str(json.loads(text)["access_token"])
+        except (ValueError, KeyError, TypeError):
+            raise SettingsError(f"{TOKEN_URL}={url}: the answer has no access_token") from None
+
+    def _oauth(self, name: str, option: str) -> str:
+        return self._settings.get(f"sasl.oauthbearer.{name}") or self._jaas.get(option, "")
+
+
+def read_url(config: str, url: str, form: dict[str, str] | None = None, login: str | None = None) -> str:
+    """Return the text at the `file:`, `http:` or `https:` address of a config. This waits for the network."""
+    from http.client import HTTPException  # noqa: PLC0415  # slow to import, and rarely needed
+    from urllib.request import Request, urlopen  # noqa: PLC0415  # same
+
+    if not url.startswith(("file:", "http://", "https://")):
+        raise SettingsError(f"{config}={url}: begin with https://, http:// or file:")
+    try:
+        if url.startswith("file:"):
+            return read_file(config, unquote(urlsplit(url).path))
+        request = Request(url, None if form is None else urlencode(form).encode())  # noqa: S310  # the scheme is checked
+        if login is not None:
+            request.add_unredirected_header("Authorization", f"Basic {base64.b64encode(login.encode()).decode()}")
+        with urlopen(request, timeout=HTTP_SECONDS) as answer:  # noqa: S310  # same
+            return str(answer.read(MAX_FILE_BYTES), "utf-8")
+    except (OSError, ValueError, HTTPException) as error:
+        raise SettingsError(f"{config}={url}: {getattr(error, 'reason', error)}") from None

@@ -1,0 +1,76 @@
+"""Reads the security configs that clients and listeners have in common. No error message contains a secret."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from enum import IntEnum
+from pathlib import Path
+from typing import Final, TypeAlias
+
+Settings: TypeAlias = Mapping[str, str]
+"""Configs with Kafka's names, without the prefix of a listener."""
+
+PLAIN: Final = "PLAIN"
+OAUTHBEARER: Final = "OAUTHBEARER"
+MAX_FILE_BYTES: Final = 4 * 1024 * 1024
+
+_OPTION: Final = r"""([^\s=;"']+)\s*=\s*(?:"((?:[^"\\]|\\.)*+)"|'((?:[^'\\]|\\.)*+)'|([^\s;"']++))"""
+_JAAS: Final = rf"\s*[\w.$]+\s+(?i:required|requisite|sufficient|optional)((?:\s+{_OPTION})*+)\s*+;?\s*"
+
+
+class SettingsError(Exception):
+    """A security config cannot be used. The text names the config and the solution."""
+
+
+class SecurityProtocol(IntEnum):
+    """Kafka's security protocols, with their numbers in the metadata log."""
+
+    PLAINTEXT = 0
+    SSL = 1
+    SASL_PLAINTEXT = 2
+    SASL_SSL = 3
+
+    @property
+    def tls(self) -> bool:
+        """Whether connections are encrypted."""
+        return self.name.endswith("SSL")
+
+    @property
+    def sasl(self) -> bool:
+        """Whether clients log in with SASL."""
+        return self.name.startswith("SASL")
+
+    @classmethod
+    def read(cls, config: str, text: str) -> SecurityProtocol:
+        """Return the protocol with this name. `config` is for the error message."""
+        try:
+            return cls[text.strip().upper()]
+        except KeyError:
+            raise SettingsError(f"{config}: {text} is unknown; choose {', '.join(cls.__members__)}") from None
+
+
+def jaas_options(settings: Settings) -> dict[str, str]:
+    """Return the options of the login module in `sasl.jaas.config`.
+
+    >>> jaas_options({"sasl.jaas.config": 'a.PlainLoginModule required username="ann" password="x; y";'})
+    {'username': 'ann', 'password': 'x; y'}
+    """
+    text = settings.get("sasl.jaas.config")
+    if not text:
+        return {}
+    found = re.fullmatch(_JAAS, text)
+    if found is None:
+        raise SettingsError('sasl.jaas.config cannot be read: write MODULE required NAME="VALUE" NAME="VALUE";')
+    return {name: re.sub(r"\\(.)", r"\1", "".join(value)) for name, *value in re.findall(_OPTION, found[1])}
+
+
+def read_file(config: str, location: str) -> str:
+    """Return the text of the file that a config names. Devices and pipes are refused, because reading them may never end."""
+    path = Path(location)
+    try:
+        if path.stat().st_size > MAX_FILE_BYTES or not path.is_file():
+            raise SettingsError(f"{config}={location}: name a regular file of at most 4 MB")
+        return path.read_text("utf-8", "replace")
+    except (OSError, ValueError) as error:
+        raise SettingsError(f"{config}={location}: {getattr(error, 'strerror', error)}") from None

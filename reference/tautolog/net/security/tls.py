@@ -1,0 +1,114 @@
+"""Creates the contexts of Python's `ssl` from Kafka's `ssl.*` configs. Wrong configs raise `SettingsError`.
+
+Keys and certificates are PEM, in files or in the configs themselves (KIP-651). Only TLS 1.2 and 1.3 are supported.
+"""
+
+from __future__ import annotations
+
+import re
+import ssl
+import tempfile
+from typing import Final
+
+from tautolog.net.security.settings import Settings, SettingsError, read_file
+
+_VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
+_CLIENT_AUTH: Final = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
+_UNSUPPORTED: Final = ("ssl.cipher.suites", "ssl.engine.factory.class", "ssl.provider")
+_BLOCK: Final = re.compile(r"-----BEGIN ([A-Z ]+)-----([^-]+)-----END \1-----")
+
+
+def server_context(settings: Settings) -> ssl.SSLContext:
+    """Return the context of a listener."""
+    context = _restricted(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), settings)
+    context.options |= ssl.OP_NO_TICKET  # a resumed session would skip the check of the client's certificate
+    context.num_tickets = 0
+    if not _load_key(context, settings):
+        raise SettingsError("ssl.keystore.location is missing: name a PEM file with the key and the certificate")
+    context.verify_mode = _CLIENT_AUTH[settings.get("ssl.client.auth", "none").strip()]
+    if context.verify_mode is not ssl.CERT_NONE and not _load_trusted(context, settings):
+        raise SettingsError("ssl.client.auth needs ssl.truststore.location: a PEM file with the CA of the clients")
+    return context
+
+
+def client_context(settings: Settings) -> ssl.SSLContext:
+    """Return the context of a client. Without a truststore, it trusts the CAs of the operating system."""
+    context = _restricted(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), settings)
+    context.check_hostname = settings.get("ssl.endpoint.identification.algorithm", "https").lower() not in {"", "none"}
+    _load_key(context, settings)
+    if not _load_trusted(context, settings):
+        context.load_default_certs()
+    return context
+
+
+def explain(error: ssl.SSLError) -> str:
+    """Describe a failure of TLS without the codes of OpenSSL."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"its certificate is refused: {error.verify_message.rstrip('.')}"
+    reason = (getattr(error, "reason", None) or "unexpected eof").lower().replace("_", " ")
+    if "unexpected eof" in reason or reason in {"wrong version number", "record layer failure"}:
+        return f"it does not seem to use TLS ({reason})"
+    _, alert, name = reason.partition(" alert ")
+    return f"it refuses the TLS connection: {name}" if alert else f"TLS failed: {reason}"
+
+
+def _restricted(context: ssl.SSLContext, settings: Settings) -> ssl.SSLContext:
+    for name in _UNSUPPORTED:
+        if settings.get(name):
+            raise SettingsError(f"{name} is not supported: remove it, and the defaults of Python's ssl apply")
+    enabled = settings.get("ssl.enabled.protocols") or ",".join(_VERSIONS)
+    versions = [version for name, version in _VERSIONS.items() if name in enabled]
+    if not versions:
+        raise SettingsError(f"ssl.enabled.protocols={enabled}: choose TLSv1.2, TLSv1.3 or both")
+    context.minimum_version, context.maximum_version = versions[0], versions[-1]
+    context.options |= ssl.OP_NO_RENEGOTIATION
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as in Java, each certificate of a truststore is trusted
+    return context
+
+
+def _load_key(context: ssl.SSLContext, settings: Settings) -> bool:
+    """Load the own key and its certificates. Return whether the configs have them."""
+    password = settings.get("ssl.key.password", "")  # with None, OpenSSL would ask on the terminal
+    inline = _pem(settings, "ssl.keystore.key") + _pem(settings, "ssl.keystore.certificate.chain")
+    try:
+        if inline:
+            with tempfile.NamedTemporaryFile("w", encoding="utf-8") as file:  # `ssl` reads keys only from files
+                file.write(inline)
+                file.flush()
+                context.load_cert_chain(file.name, password=password)
+        elif _pem(settings, "ssl.keystore.location"):
+            key = settings["ssl.key.location"] if _pem(settings, "ssl.key.location") else None
+            context.load_cert_chain(settings["ssl.keystore.location"], key, password)
+        else:
+            return False
+    except (OSError, ValueError) as error:
+        where = "ssl.keystore.key" if inline else f"ssl.keystore.location={settings['ssl.keystore.location']}"
+        if reason := getattr(error, "reason", None):
+            raise SettingsError(f"{where}: OpenSSL refuses the key or the certificate ({reason})") from None
+        raise SettingsError(f"{where}: the key or the certificate is missing, or ssl.key.password is wrong") from None
+    return True
+
+
+def _load_trusted(context: ssl.SSLContext, settings: Settings) -> bool:
+    """Load the trusted certificates. Return whether the configs have some."""
+    trusted = _pem(settings, "ssl.truststore.certificates") or _pem(settings, "ssl.truststore.location")
+    if trusted:
+        try:
+            context.load_verify_locations(cadata=trusted)
+        except (ssl.SSLError, TypeError, ValueError):
+            raise SettingsError("the truststore has no valid certificate: check ssl.truststore.location") from None
+    return bool(trusted)
+
+
+def _pem(settings: Settings, name: str) -> str:
+    """Return the PEM blocks of a config or of its file. In a config, spaces may replace the line breaks."""
+    value = settings.get(name)
+    if not value:
+        return ""
+    is_file = name.endswith(".location")
+    blocks = _BLOCK.findall(read_file(name, value) if is_file else value)
+    if not blocks:
+        where = f"{name}={value}" if is_file else name
+        raise SettingsError(f"{where}: only PEM is supported; convert JKS and PKCS12 with keytool and openssl pkcs12")
+    lines = ([f"-----BEGIN {kind}-----", *body.split(), f"-----END {kind}-----\n"] for kind, body in blocks)
+    return "".join(map("\n".join, lines))
