@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -9,6 +10,7 @@ import click
 
 from tautolog.cli.config_files import read_settings
 from tautolog.cli.errors import BUG, DONE, Usage
+from tautolog.cli.observing import Observing, observing_options
 
 if TYPE_CHECKING:
     from tautolog.net.run import Options
@@ -52,7 +54,7 @@ Address = tuple[str, int]
     "--brokers", type=click.IntRange(1, 99), help="Run a cluster with this number of brokers, each in its own process."
 )
 @click.option("--racks", metavar="RACK,...", help="With --brokers: the racks of the brokers, in turn.")
-@click.option("--log-level", type=click.Choice(["error", "warning", "info"]), default="info", show_default=True)
+@observing_options
 def serve(
     *,
     data: Path | None,
@@ -64,15 +66,13 @@ def serve(
     config: Path | None,
     brokers: int | None,
     racks: str | None,
-    log_level: str,
+    observing: Observing,
 ) -> int:
     """Run a broker for any Kafka client.
 
     When the broker is ready, it prints one line with its address on standard output. The log goes to standard error. Ctrl-C
     or SIGTERM stops the broker. Exit codes: 0 stopped, 64 wrong usage, 70 a bug in tautolog, 74 the disk failed.
     """
-    import logging
-
     from tautolog.core.configs.broker import BrokerConfig
     from tautolog.core.ports import StorageError, SyncFailed
     from tautolog.net.directory import Refused
@@ -82,6 +82,7 @@ def serve(
 
     settings = read_settings(config) | read_pairs(pairs)
     policy, interval_ms = syncing(settings, fsync, fsync_interval_ms)
+    observing.take(settings, brokers or 1)
     if brokers is not None:
         from tautolog.cli.main import main
         from tautolog.net.brokers import Plan, serve_all
@@ -97,23 +98,20 @@ def serve(
         addresses = tuple(parse_address("--advertise", one) for one in advertise.split(",")) if advertise else ()
         if addresses and len(addresses) != brokers:
             raise Usage(f"--advertise {advertise}: --brokers {brokers} needs {brokers} addresses, separated by commas")
-        plan = Plan(place, host, port, brokers, given, addresses, settings, policy, interval_ms, log_level)
+        plan = Plan(place, host, port, brokers, given, addresses, settings, policy, interval_ms, observing.log_level)
+        plan = plan._replace(own=observing.configs(brokers))
+        observing.start_log()
         try:
-            return serve_all(plan, main, lambda address: click.echo(f"tautolog: ready on {address} (data in {place})"))
+            return serve_all(plan, main, partial(ready, place))
         except Refused as refusal:
             raise Usage(str(refusal)) from None
     if racks is not None:
         raise Usage("--racks needs --brokers")
     options = combine(settings, data, listen, advertise)._replace(fsync=Fsync(policy), fsync_interval_ms=interval_ms)
-    node = f"node {options.node_id}: " if options.voters else ""  # the nodes of a cluster may share a terminal
-    logging.basicConfig(level=log_level.upper(), format=f"%(asctime)s %(levelname)s {node}%(message)s")
-    place = options.data
-
-    def ready(address: str) -> None:
-        click.echo(f"tautolog: ready on {address} (data in {place})")
-
+    options = options._replace(metrics=observing.metrics_address, slow_request_ms=observing.slow_request_ms)
+    observing.start_log(options.node_id if options.voters else None)
     try:
-        ended = run(options, ready)
+        ended = run(options, partial(ready, options.data))
     except Refused as refusal:
         raise Usage(str(refusal)) from None
     if isinstance(ended, DiskTooSlow):
@@ -123,6 +121,11 @@ def serve(
     if isinstance(ended, (StorageError, SyncFailed)):
         return DISK_FAILED
     return DONE if ended is None else BUG
+
+
+def ready(place: Path, address: str) -> None:
+    """Print the address for clients."""
+    click.echo(f"tautolog: ready on {address} (data in {place})")
 
 
 def syncing(settings: dict[str, str], policy: str | None, interval_ms: int | None) -> tuple[str, int]:

@@ -7,6 +7,7 @@ call that passed it.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from typing import TypeAlias
@@ -19,6 +20,7 @@ from tautolog.core.ports import Chance, Instant, Storage
 from tautolog.core.protections import Protection
 from tautolog.core.situations import Situation
 from tautolog.core.timers import Action, Timer, Timers
+from tautolog.core.traffic import Traffic
 
 Then: TypeAlias = Callable[[Outcome], None]
 
@@ -56,6 +58,8 @@ class Runtime:
         self.timers = Timers()
         self.outbox: list[Effect] = []
         self.loggers = Loggers()
+        self.traffic: defaultdict[bytes, Traffic] | None = None
+        """The totals of each topic id, if the server wants metrics."""
         self._calls: dict[int, Then] = {}
         self._last_call = 0
 

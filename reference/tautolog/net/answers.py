@@ -16,6 +16,7 @@ from tautolog.wire.codec import API_VERSIONS, encode_response
 
 if TYPE_CHECKING:
     from tautolog.net.connection import Connection
+    from tautolog.net.meter import Timing
 
 PRODUCE: Final = 0
 MOST_WAITING: Final = 512
@@ -25,7 +26,7 @@ MOST_WAITING: Final = 512
 class OpenRequest:
     """A request without an answer, or with an answer that cannot be sent yet. It is the token of the request in the core."""
 
-    __slots__ = ("answer_bytes", "connection", "correlation_id", "decided", "key", "version")
+    __slots__ = ("answer_bytes", "connection", "correlation_id", "decided", "key", "timing", "version")
 
     def __init__(self, connection: Connection, key: int, version: int, correlation_id: int) -> None:
         self.connection = connection
@@ -34,15 +35,20 @@ class OpenRequest:
         self.correlation_id = correlation_id
         self.decided = False
         self.answer_bytes: list[Buffer] | None = None
+        self.timing: Timing | None = None
 
     def decide(self) -> None:
         """The node has created the answer, which waits for a sync."""
         self.decided = True
+        if self.timing is not None:
+            self.timing.decide()
         self.connection.continue_soon()
 
     def answer(self, message: Any) -> None:
         """Send the answer after the answers to earlier requests. None means that the request gets no answer."""
         self.answer_bytes = [] if message is None else self.encode(message)
+        if self.timing is not None:
+            self.timing.answer(sum(map(len, self.answer_bytes)))
         self.connection.answered()
 
     def encode(self, message: Any) -> list[Buffer]:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import logging
 import os
 import selectors
 import signal
@@ -63,6 +64,8 @@ class Plan(NamedTuple):
     fsync: str
     fsync_interval_ms: int
     log_level: str
+    own: tuple[dict[str, str], ...] = ()
+    """More configs for each broker."""
 
 
 def serve_all(plan: Plan, command: Callable[[], None], ready: Callable[[str], None]) -> int:
@@ -142,7 +145,9 @@ def _wait(process: BaseProcess) -> int:
 
 def _tell(plan: Plan, number: int, code: int) -> None:
     again = f"tautolog serve --config {plan.data / str(number) / CONFIG}"
-    print(f"tautolog: broker {number} has ended (exit code {code}); start it again with: {again}", file=sys.stderr)  # noqa: T201  # the operator's terminal
+    logging.getLogger("tautolog").error(
+        "broker %d has ended (exit code %d); start it again with: %s", number, code, again
+    )
 
 
 def configure(plan: Plan) -> dict[int, Path]:
@@ -183,6 +188,8 @@ def configure(plan: Plan) -> dict[int, Path]:
             "fsync": plan.fsync,
             "fsync.interval.ms": str(plan.fsync_interval_ms),
         } | dict.fromkeys(COPIES, str(min(3, plan.brokers)))
+        if plan.own:
+            configs |= plan.own[number - 1]
         if plan.racks:
             configs["broker.rack"] = plan.racks[(number - 1) % len(plan.racks)]
         if plan.advertised:

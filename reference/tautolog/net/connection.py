@@ -307,7 +307,11 @@ class Connection(asyncio.BufferedProtocol):
                 fetch = cast("FetchRequest", body)
                 fetch.max_bytes = min(fetch.max_bytes, SMALL_FETCH)
         self._answers.open.append(request)
-        self._listener.driver.receive(now, self.peer, Request(key, version, client_id, body, request))
+        driver = self._listener.driver
+        if driver.meter is None:
+            driver.receive(now, self.peer, Request(key, version, client_id, body, request))
+        else:
+            driver.meter.receive(now, self.peer, Request(key, version, client_id, body, request), len(frame))
 
     # answers
 

@@ -34,6 +34,7 @@ from tautolog.core.node import (
 )
 from tautolog.core.ports import Instant, StorageError
 from tautolog.net.envelopes import ENVELOPE, opened
+from tautolog.net.meter import Meter
 from tautolog.net.syncs import EVERYTHING, SyncedStorage, Syncs
 
 
@@ -109,6 +110,8 @@ class Driver:
         self.call: Callable[[Call], None] = lambda _call: None
         self.ready: Callable[[], None] = lambda: None
         self.left: Callable[[], None] = lambda: None
+        self.meter: Meter | None = None
+        """If there is a meter, the connections pass their requests to it, and it calls `receive`."""
         self._node = node
         self._storage = storage
         self._fsync = fsync
@@ -161,6 +164,10 @@ class Driver:
     def answered(self, number: int, outcome: Outcome) -> None:
         """Pass the outcome of a call to the node."""
         self._step(self._node.answered, number, outcome)
+
+    def step(self, step: Callable[[Instant], None]) -> None:
+        """Run a function that uses the node as one step, and carry out its effects."""
+        self._step(step)
 
     def settle(self) -> None:
         """Call this after one or more steps. It sets the timer of the node, and with `Fsync.ALWAYS` syncs all writes."""

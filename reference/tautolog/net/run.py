@@ -27,6 +27,7 @@ from tautolog.core.services import CLIENTS
 from tautolog.net.clock import SystemChance, now
 from tautolog.net.directory import MARKER, Identity, Refused, claim, joined, kept_data, stopped_cleanly
 from tautolog.net.listener import Limits
+from tautolog.net.meter import Meter
 from tautolog.net.node import Fsync
 from tautolog.net.server import Endpoint, Server
 from tautolog.net.storage import FileStorage
@@ -57,6 +58,8 @@ class Options(NamedTuple):
     node_listen: tuple[str, int] | None = None
     voters: tuple[tuple[int, str, int], ...] = ()
     clients: bool = True
+    metrics: tuple[str, int] | None = None
+    slow_request_ms: int | None = None
 
     @property
     def others(self) -> set[int]:
@@ -112,6 +115,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
                 now=now,
                 say=_say,
             )
+            _observe(options, broker, server, stack)
             for number in (signal.SIGTERM, signal.SIGINT):
                 loop.add_signal_handler(number, server.stop)
             return await server.run(partial(started, late))
@@ -131,6 +135,24 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
         if error is None:
             stopped_cleanly(options.data)
         return error
+
+
+def _observe(options: Options, broker: Broker, server: Server, stack: contextlib.ExitStack) -> None:
+    """Measure the requests and serve the metrics, if the options ask for it."""
+    if options.metrics is None and options.slow_request_ms is None:
+        return
+    meter = server.driver.meter = Meter(server.driver.receive, options.slow_request_ms)
+    if options.metrics is None:
+        return
+    from tautolog.net.monitor import Monitor  # noqa: PLC0415  # a broker without metrics starts faster
+    from tautolog.web import WebServer  # noqa: PLC0415  # same
+
+    try:
+        web = stack.enter_context(WebServer(*options.metrics))
+    except OSError as error:
+        raise Refused(f"--metrics: cannot listen on {_join(*options.metrics)}: {error.strerror}") from None
+    stack.enter_context(web.serving(Monitor(broker, server, meter)))
+    _say("info", f"metrics at {web.url}/metrics")
 
 
 def _limits(config: BrokerConfig, most: int) -> Limits:

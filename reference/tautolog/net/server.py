@@ -56,6 +56,8 @@ class Server:
     ) -> None:
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_exception)
+        self.serving = False
+        """Whether the server accepts clients, and does not stop."""
         self._say = say
         self._storage = storage
         self._ended: asyncio.Future[BaseException | None] = loop.create_future()
@@ -74,6 +76,11 @@ class Server:
             for endpoint in endpoints
         }
 
+    @property
+    def driver(self) -> Driver:
+        """The driver of the node."""
+        return self._driver
+
     async def run(self, ready: Callable[[], None] = lambda: None) -> BaseException | None:
         """Serve until the node stops. Return the error that stopped it, or None after `stop`.
 
@@ -90,8 +97,10 @@ class Server:
             await asyncio.wait((clients, self._ended), return_when=asyncio.FIRST_COMPLETED)
         if not self._ended.done():
             await self._accept(for_nodes=False)
+            self.serving = True
             ready()
         error = await self._ended
+        self.serving = False
         if error is None:
             error = await self._leave()
         if error is not None:

@@ -9,17 +9,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import threading
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
-from socketserver import ThreadingMixIn
 from typing import Any
-from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 
 from prometheus_client import CollectorRegistry, ProcessCollector, make_wsgi_app
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from tautolog.web import WebServer, health
 from tautolog.worker.errors import UsageError
 from tautolog.worker.store import Store, StoreError, WorkerStatus
 
@@ -74,15 +72,6 @@ class Metrics(Collector):
         yield lag
 
 
-class _Server(ThreadingMixIn, WSGIServer):
-    daemon_threads = True
-
-
-class _Quiet(WSGIRequestHandler):
-    def log_message(self, format: str, *args: Any) -> None:  # noqa: A002  # the library's signature
-        """Log nothing, because health checks arrive every few seconds."""
-
-
 @contextlib.asynccontextmanager
 async def serving(address: str, store: Store, names: Callable[[], Collection[str]]) -> AsyncIterator[None]:
     """Serve the metrics of the workers with these names until the block ends."""
@@ -94,18 +83,19 @@ async def serving(address: str, store: Store, names: Callable[[], Collection[str
     if not colon or not port.isdecimal() or int(port) > HIGHEST_PORT:
         raise UsageError(f"metrics {address!r} is not HOST:PORT")
     try:
-        server = make_server(host.strip("[]"), int(port), _application(metrics, registry), _Server, _Quiet)
+        server = WebServer(host.strip("[]"), int(port))
     except OSError as error:
         raise UsageError(f"metrics cannot be served at {address}: {error.strerror}") from error
-    threading.Thread(target=server.serve_forever, name="metrics", daemon=True).start()
-    log.info("metrics at http://%s:%d/metrics", host, server.server_port)
+    log.info("metrics at %s/metrics", server.url)
+    resources = contextlib.ExitStack()
+    resources.enter_context(server)
+    resources.enter_context(server.serving(_application(metrics, registry)))
     updating = asyncio.create_task(_update(metrics, store, names))
     try:
         yield
     finally:
         updating.cancel()
-        await asyncio.get_running_loop().run_in_executor(None, server.shutdown)
-        server.server_close()
+        await asyncio.get_running_loop().run_in_executor(None, resources.close)
 
 
 async def _update(metrics: Metrics, store: Store, names: Callable[[], Collection[str]]) -> None:
@@ -121,10 +111,6 @@ def _application(metrics: Metrics, registry: CollectorRegistry) -> Callable[[dic
     def application(environ: dict[str, Any], start_response: Any) -> Iterable[bytes]:
         if environ["PATH_INFO"] != "/health":
             return prometheus(environ, start_response)  # type: ignore[no-any-return]  # the library's own type says Any
-        problem = metrics.problem()
-        start_response(
-            "503 Service Unavailable" if problem else "200 OK", [("Content-Type", "text/plain; charset=utf-8")]
-        )
-        return [f"{problem or 'ok'}\n".encode()]
+        return health(start_response, metrics.problem())
 
     return application

@@ -108,6 +108,10 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
             else:
                 appended = partition.append(data.records, now)
                 touched.append(partition)
+                if broker.traffic is not None and not appended.error:
+                    traffic = broker.traffic[partition.topic_id]
+                    traffic.bytes_in += len(data.records or b"")
+                    traffic.messages_in += appended.end_offset - appended.base_offset
                 if all_replicas and appended.end_offset > partition.high_watermark:
                     uncommitted.append((partition, appended.end_offset, len(answers)))
             refused = refused or appended.error != 0

@@ -89,11 +89,11 @@ class ShareOffsets:
                         starts[place] = starts[place]._replace(lag=end - finished[place])
                 then(starts)
 
-            self._find_ends(list(finished), found)
+            self.find_ends(list(finished), found)
 
         self._states.read(group_id, places, read)
 
-    def _find_ends(self, places: list[Place], then: Callable[[dict[Place, int | ErrorCode]], None]) -> None:
+    def find_ends(self, places: list[Place], then: Callable[[dict[Place, int | ErrorCode]], None]) -> None:
         """Ask the leaders for the ends of partitions."""
         ends: dict[Place, int | ErrorCode] = dict.fromkeys(places, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         known = self._metadata.image.by_id

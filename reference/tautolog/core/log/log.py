@@ -321,6 +321,11 @@ class Log:
             self._reader.read(offset, max_bytes, end_offset, at_least_one=at_least_one) if offset < end_offset else b""
         )
 
+    @property
+    def read_end(self) -> int:
+        """The offset after the batches of the last `read` that returned some."""
+        return self._reader.read_end
+
     def batches(self, from_offset: int) -> Iterator[tuple[Batch, Buffer]]:
         """Yield all batches from the one that contains `from_offset`, each with the buffer for `batch.position`."""
         return self._reader.batches(from_offset)

@@ -28,9 +28,10 @@ _SHARED_FROM: Final = 4096
 class Reader:
     """Reads `segments` with the base offsets `bases`. Call `forget` after a segment was truncated, replaced or removed."""
 
-    __slots__ = ("_bases", "_last", "_last_request", "_positions", "_segments", "_storage")
+    __slots__ = ("_bases", "_last", "_last_end", "_last_request", "_positions", "_segments", "_storage", "read_end")
 
     def __init__(self, storage: Storage, segments: list[Segment], bases: list[int]) -> None:
+        self.read_end = self._last_end = 0
         self._storage = storage
         self._segments = segments
         self._bases = bases
@@ -51,6 +52,7 @@ class Reader:
         if self._last is not None and self._last_request == (offset, max_bytes, end_offset, at_least_one):
             shared = self._last()
             if shared is not None:
+                self.read_end = self._last_end
                 return shared
         place = self._positions.get(offset)
         if place is None or place[1] >= place[0].size:
@@ -70,10 +72,12 @@ class Reader:
             if size > len(data):
                 data = self._storage.read(segment.log_path, position, size)
         self._remember(next_offset, segment, position + size)
+        self.read_end = next_offset
         if size < _SHARED_FROM:
             return data if size == len(data) else memoryview(data)[:size]
         found = memoryview(data)[:size]
         self._last, self._last_request = ref(found), (offset, max_bytes, end_offset, at_least_one)
+        self._last_end = next_offset
         return found
 
     def _whole_batches(

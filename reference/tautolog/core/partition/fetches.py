@@ -40,6 +40,7 @@ class Fetch:
         "asked",
         "client_id",
         "committed",
+        "counts",
         "erroneous",
         "found",
         "max_bytes",
@@ -66,6 +67,8 @@ class Fetch:
         self.wanted: list[Wanted] = []
         self.erroneous: Found = []
         self.found: Found = []
+        self.counts: list[tuple[bytes, int, int]] = []
+        """For metrics: the topic id, the bytes and the offsets of each read."""
         self.size = 0
         self.urgent = False
 
@@ -147,6 +150,7 @@ class Fetches:
         size = 0
         at_least_one = True
         found = fetch.found = []
+        fetch.counts.clear()
         for wanted in fetch.wanted:
             request = wanted.request
             partition = partitions.get((wanted.topic or "", wanted.index))
@@ -173,6 +177,8 @@ class Fetches:
                     size += length
                     left -= length
                     at_least_one = False
+                    if self._runtime.traffic is not None:
+                        fetch.counts.append((partition.topic_id, length, partition.log.read_end - request.fetch_offset))
             if data.error_code or data.diverging_epoch is not NO_DIVERGENCE:
                 fetch.urgent = True
             found.append((wanted, data))
@@ -197,6 +203,9 @@ class Fetches:
         found = fetch.found + fetch.erroneous if fetch.erroneous else fetch.found
         response = fetch.asked.answer(found, self._runtime.now.monotonic_ms)
         response.throttle_time_ms = self._quotas.count(CONSUMED, fetch.peer, fetch.client_id, fetch.size)
+        if (traffic := self._runtime.traffic) is not None:
+            for topic_id, size, messages in fetch.counts:
+                traffic[topic_id].sent(size, messages)
         if fetch.urgent:
             self._explain(fetch, response)
         return response

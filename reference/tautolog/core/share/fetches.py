@@ -241,6 +241,9 @@ class ShareFetches:
             part.current_leader = fetching.LeaderIdAndEpoch(
                 *self._current_leader(place, part.error_code or result.error)
             )
+            if self._runtime.traffic is not None and part.records:
+                acquired = sum(span.last_offset + 1 - span.first_offset for span in part.acquired_records)
+                self._runtime.traffic[topic_id].sent(len(part.records), acquired)
             topics.setdefault(topic_id, fetching.ShareFetchableTopicResponse(topic_id)).partitions.append(part)
         response.responses = list(topics.values())
         leaders = {part.current_leader.leader_id for topic in response.responses for part in topic.partitions}

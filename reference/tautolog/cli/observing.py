@@ -1,0 +1,103 @@
+"""The options of `tautolog serve` that show what happens: the log, the metrics and the console.
+
+The options of a single broker are also configs, so that a broker of `--brokers` keeps them when it is started again from its file.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Callable
+from typing import Any, Final
+
+import attrs
+import click
+
+from tautolog.cli.errors import Usage
+
+FORMATS: Final = ("plain", "json")
+LAST_PORT: Final = 65_535
+Address = tuple[str, int]
+
+
+def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options. The command gets them as one `observing` argument."""
+
+    @click.option("--log-level", type=click.Choice(["error", "warning", "info"]), default="info", show_default=True)
+    @click.option("--log-format", type=click.Choice(FORMATS), help="Plain lines, or JSON objects.  [default: plain]")
+    @click.option("--slow-request-ms", type=click.IntRange(1), help="Log each request that takes at least this time.")
+    @click.option(
+        "--metrics",
+        metavar="HOST:PORT",
+        help="Serve /metrics for Prometheus, /health and /ready. With --brokers, each broker takes the next port.",
+    )
+    @functools.wraps(command)
+    def wrapped(**options: Any) -> Any:
+        observing = Observing(
+            **{field.name: options.pop(field.name) for field in attrs.fields(Observing) if field.init}
+        )
+        return command(observing=observing, **options)
+
+    return wrapped
+
+
+@attrs.define
+class Observing:
+    """The values of the options."""
+
+    log_level: str
+    log_format: str | None
+    slow_request_ms: int | None
+    metrics: str | None
+    _metrics_of_brokers: list[str] = attrs.field(init=False, factory=list)
+
+    def take(self, settings: dict[str, str], brokers: int) -> None:
+        """Take the configs `log.format`, `slow.request.ms` and `metrics` out of the settings. The options override them."""
+        log_format, slow = settings.pop("log.format", "plain"), settings.pop("slow.request.ms", "")
+        if log_format not in FORMATS:
+            raise Usage(f"log.format={log_format}: choose {', '.join(FORMATS)}")
+        if slow and (not slow.isdecimal() or int(slow) == 0):
+            raise Usage(f"slow.request.ms={slow}: write a number of milliseconds from 1 on")
+        self.log_format = self.log_format or log_format
+        self.slow_request_ms = self.slow_request_ms or (int(slow) if slow else None)
+        configured = settings.pop("metrics", None)
+        if first := self.metrics or configured:
+            self._metrics_of_brokers = _free("--metrics", first, brokers)
+
+    def configs(self, brokers: int) -> tuple[dict[str, str], ...]:
+        """The configs of each broker of a cluster."""
+        common = {"log.format": self.log_format, "slow.request.ms": self.slow_request_ms}
+        return tuple(
+            {name: str(value) for name, value in (common | {"metrics": address}).items() if value}
+            for address in self._metrics_of_brokers or [""] * brokers
+        )
+
+    @property
+    def metrics_address(self) -> Address | None:
+        """The address for the metrics of a single broker."""
+        from tautolog.cli.serve import parse_address
+
+        return parse_address("--metrics", self._metrics_of_brokers[0]) if self._metrics_of_brokers else None
+
+    def start_log(self, node_id: int | None = None) -> None:
+        """Set up the log of this process."""
+        from tautolog.cli import logs
+
+        logs.start(self.log_level, self.log_format or "plain", node_id)
+
+
+def _free(option: str, first: str, count: int) -> list[str]:
+    """Return addresses with consecutive ports, or with any free ports for port 0. Fail if one is in use."""
+    from tautolog.cli.serve import parse_address
+    from tautolog.net.directory import Refused
+    from tautolog.net.run import listen
+
+    host, port = parse_address(option, first)
+    if port + count - 1 > LAST_PORT:
+        raise Usage(f"{option} {first}: {count} brokers need ports up to {port + count - 1}; take a lower port")
+    with contextlib.ExitStack() as stack:
+        try:
+            sockets = [stack.enter_context(listen(host, port and port + number)) for number in range(count)]
+        except Refused as refusal:
+            raise Usage(f"{option}: {refusal}") from None
+        return [f"{first.rpartition(':')[0]}:{bound.getsockname()[1]}" for bound in sockets]

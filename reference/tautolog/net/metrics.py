@@ -1,0 +1,194 @@
+"""The metrics of one broker.
+
+Names that begin with `kafka_` are those of the JMX exporter with its rules for Kafka, and those of kafka_exporter for groups. So
+existing dashboards and alerts find them. Each broker reports its own replicas, and the groups that it coordinates.
+
+The methods run on the event loop of the broker. They only copy numbers. Another thread makes the text (`tautolog.net.monitor`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import accumulate
+from typing import Any, Final, NamedTuple
+
+from tautolog.core.broker import Broker
+from tautolog.core.errors import ErrorCode
+from tautolog.core.groups.consumer_member import Place
+from tautolog.core.metadata.publisher import Changes
+from tautolog.core.ports import Instant
+from tautolog.core.traffic import Traffic
+from tautolog.net.meter import Meter
+from tautolog.net.node import Driver
+
+LEADERS_S: Final = 2.0
+"""How long the lag waits for the end offsets from other brokers."""
+_REPLICAS: Final = "kafka_server_replicamanager_"
+_CONTROLLER: Final = "kafka_controller_kafkacontroller_"
+
+
+class Family(NamedTuple):
+    """One metric. A row has the values of the labels, and then the number. The name of a counter ends in `_total`.
+
+    The number of a histogram is a pair: the cumulative counts of its buckets, and its sum.
+    """
+
+    name: str
+    text: str
+    labels: Sequence[str]
+    rows: Sequence[tuple[Any, ...]]
+
+
+def _single(name: str, text: str, number: float) -> Family:
+    return Family(name, text, (), [(number,)])
+
+
+class Metrics:
+    """Reads the metrics of a broker. Create it before the broker starts."""
+
+    def __init__(self, broker: Broker, driver: Driver, meter: Meter) -> None:
+        self._broker = broker
+        self._driver = driver
+        self._meter = meter
+        self._traffic: defaultdict[bytes, Traffic] = defaultdict(Traffic)
+        self._in_sync: dict[Place, tuple[int, ...]] = {}
+        self._shrinks = self._expands = 0
+        broker.traffic = self._traffic
+        broker.metadata.subscribe(self._changed)
+
+    def _changed(self, changes: Changes) -> None:
+        """Forget deleted topics. Count the changes of in-sync replicas for the partitions that this broker leads."""
+        for deleted in changes.deleted:
+            self._traffic.pop(deleted.topic_id, None)
+            for index in range(len(deleted.partitions)):
+                self._in_sync.pop((deleted.topic_id, index), None)
+        for place in changes.partitions:
+            topic = self._broker.image.by_id.get(place[0])
+            if topic is not None:
+                state = topic.partitions[place[1]]
+                before = set(self._in_sync.get(place, state.isr))
+                self._in_sync[place] = tuple(state.isr)
+                if state.leader == self._broker.node_id:
+                    self._shrinks += not before.issubset(state.isr)
+                    self._expands += not before.issuperset(state.isr)
+
+    async def everything(self) -> list[Family]:
+        """All metrics."""
+        found = [*await self.clients(), *await self._groups()]
+        for part in (self._topics, self._requests, self._replicas, self._logs, self._controller):
+            found += part()
+            await asyncio.sleep(0)  # clients are served between the parts
+        return found
+
+    async def clients(self) -> list[Family]:
+        """The metrics of the clients."""
+        clients = self._meter.clients.items()
+        return [
+            Family(f"tautolog_client_{field}_total", text, ["client_id"], [(n, getattr(c, field)) for n, c in clients])
+            for field, text in (
+                ("requests", "Requests of a client."),
+                ("bytes_in", "Bytes of the requests of a client."),
+                ("bytes_out", "Bytes of the answers to a client."),
+            )
+        ]
+
+    def _topics(self) -> Iterator[Family]:
+        topics = self._broker.image.topics.values()
+        for field, text in (
+            ("bytes_in", "Bytes of the record batches that producers have written."),
+            ("bytes_out", "Bytes of the record batches that were sent to consumers."),
+            ("messages_in", "Records that producers have written."),
+            ("messages_out", "Records that were sent to consumers, counted as offsets."),
+        ):
+            rows = [(topic.name, getattr(self._traffic[topic.topic_id], field)) for topic in topics]
+            yield Family(f"kafka_server_brokertopicmetrics_{field.replace('_', '')}_total", text, ["topic"], rows)
+
+    def _requests(self) -> Iterator[Family]:
+        used = [times for times in self._meter.times if any(times.counts)]
+        counts = [(times.name, sum(times.counts)) for times in used]
+        yield Family("kafka_network_requestmetrics_requests_total", "Answered requests.", ["request"], counts)
+        rows = [(times.name, (list(accumulate(times.counts)), 1000 * times.seconds)) for times in used]
+        yield Family("kafka_network_requestmetrics_totaltimems", "Milliseconds until the answer.", ["request"], rows)
+
+    def _replicas(self) -> Iterator[Family]:
+        held = self._broker.replicas.partitions.values()
+        led = [partition for partition in held if partition.leads]
+        behind = [partition for partition in led if len(partition.isr) < len(partition.replicas)]
+        stopped = sum(not partition.has_quorum() for partition in behind)
+        for name, text, number in (
+            ("partitioncount", "Replicas on this broker.", len(held)),
+            ("leadercount", "Partitions that this broker leads.", len(led)),
+            ("underreplicatedpartitions", "Led partitions with a replica that is not in sync.", len(behind)),
+            ("underminisrpartitioncount", "Led partitions with too few in-sync replicas for acks=all.", stopped),
+            ("isrshrinks_total", "Changes that removed an in-sync replica of a led partition.", self._shrinks),
+            ("isrexpands_total", "Changes that added an in-sync replica to a led partition.", self._expands),
+        ):
+            yield _single(_REPLICAS + name, text, number)
+
+    def _logs(self) -> Iterator[Family]:
+        held = self._broker.replicas.partitions.values()
+        for name, field, text in (
+            ("size", "size_bytes", "Bytes of a replica."),
+            ("logstartoffset", "start_offset", "The first offset of a replica."),
+            ("logendoffset", "end_offset", "The next offset of a replica."),
+        ):
+            rows = [(partition.topic, partition.index, getattr(partition.log, field)) for partition in held]
+            yield Family(f"kafka_log_log_{name}", text, ["topic", "partition"], rows)
+
+    def _controller(self) -> Iterator[Family]:
+        """Only the active controller reports the numbers of the cluster. So the sum over all nodes is right."""
+        image, active = self._broker.image, self._broker.quorum.leader is not None
+        fenced = sum(broker.fenced for broker in image.brokers.values())
+        offline = sum(state.leader < 0 for topic in image.topics.values() for state in topic.partitions)
+        for name, text, number in (
+            ("activecontrollercount", "1 on the active controller.", 1),
+            ("activebrokercount", "Brokers that are not fenced.", len(image.brokers) - fenced),
+            ("fencedbrokercount", "Brokers that are fenced.", fenced),
+            ("globaltopiccount", "Topics of the cluster.", len(image.topics)),
+            ("globalpartitioncount", "Partitions of the cluster.", image.partition_count),
+            ("offlinepartitionscount", "Partitions without a leader.", offline),
+        ):
+            yield _single(_CONTROLLER + name, text, number if active else 0)
+
+    async def _groups(self) -> list[Family]:
+        """The committed offsets and the lags. A partition has no lag while its leader does not answer."""
+        topics = self._broker.image.topics
+        ids = {name: topic.topic_id for name, topic in topics.items()}
+        offsets = [
+            (group.group_id, topic, index, committed.offset)
+            for group in self._broker.groups.groups.values()
+            for topic, partitions in group.offsets.items()
+            for index, committed in partitions.items()
+            if topic in topics and 0 <= index < len(topics[topic].partitions) and committed.offset >= 0
+        ]
+        by_leader: defaultdict[int, set[Place]] = defaultdict(set)
+        for _, topic, index, _ in offsets:
+            by_leader[topics[topic].partitions[index].leader].add((ids[topic], index))
+        ends: dict[Place, int] = {}
+        for found in await asyncio.gather(*map(self._ends, by_leader.values())):
+            ends |= found
+        lags = [
+            (group, topic, index, max(0, ends[ids[topic], index] - offset))
+            for group, topic, index, offset in offsets
+            if (ids[topic], index) in ends
+        ]
+        labels = ["consumergroup", "topic", "partition"]
+        return [
+            Family("kafka_consumergroup_current_offset", "The committed offset of a group.", labels, offsets),
+            Family("kafka_consumergroup_lag", "Records after the committed offset of a group.", labels, lags),
+        ]
+
+    async def _ends(self, places: set[Place]) -> dict[Place, int]:
+        """Ask one leader for its high watermarks."""
+        answer: asyncio.Future[dict[Place, int | ErrorCode]] = asyncio.get_running_loop().create_future()
+
+        def ask(now: Instant) -> None:
+            self._broker.now = now
+            self._broker.groups.share_offsets.find_ends(list(places), answer.set_result)
+
+        self._driver.step(ask)
+        await asyncio.wait([answer], timeout=LEADERS_S)
+        ends = answer.result() if answer.done() else {}
+        return {place: end for place, end in ends.items() if not isinstance(end, ErrorCode)}

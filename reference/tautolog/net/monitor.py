@@ -1,0 +1,111 @@
+"""`serve --metrics`: the HTTP paths of a broker.
+
+| path | answer |
+|---|---|
+| `/metrics` | all metrics, for Prometheus |
+| `/metrics/clients` | only the metrics of the clients, for `tautolog top` and the console |
+| `/health` | 200 while the broker recovers its logs or its event loop runs |
+| `/ready` | 200 while the broker serves clients, is not fenced, and knows an active controller |
+
+HTTP runs in other threads. They read the broker only through its event loop. An error here ends one HTTP request, and never the
+broker.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Coroutine, Iterable, Iterator
+from concurrent.futures import CancelledError
+from typing import Any, Final, TypeVar
+from wsgiref.types import StartResponse, WSGIEnvironment
+
+from prometheus_client import CollectorRegistry, ProcessCollector, make_wsgi_app
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from tautolog.core.broker import Broker
+from tautolog.net.meter import BUCKETS_MS, Meter
+from tautolog.net.metrics import Family, Metrics
+from tautolog.net.server import Server
+from tautolog.web import health
+
+ANSWER_S: Final = 5.0
+IDLE_CLIENTS_S: Final = 300.0
+_BOUNDS: Final = [*(str(float(bound)) for bound in BUCKETS_MS), "+Inf"]
+
+Result = TypeVar("Result")
+
+
+class Monitor:
+    """The WSGI application. Create it on the event loop of the broker, directly before the server runs."""
+
+    def __init__(self, broker: Broker, server: Server, meter: Meter) -> None:
+        self._broker = broker
+        self._server = server
+        self._meter = meter
+        self._metrics = Metrics(broker, server.driver, meter)
+        self._loop = asyncio.get_running_loop()
+        self._scraping = threading.Lock()
+        self._recovered = threading.Event()
+        self._loop.call_soon(self._recovered.set)  # the recovery blocks the event loop
+        self._forget_clients()
+
+    def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+        """Answer one request."""
+        path = environ["PATH_INFO"]
+        if path not in {"/metrics", "/metrics/clients", "/health", "/ready"}:
+            start_response("404 Not Found", [("Content-Type", "text/plain")])
+            return [b"use /metrics, /health or /ready\n"]
+        if not self._recovered.is_set():
+            return health(start_response, None if path == "/health" else "the broker recovers its logs")
+        try:
+            if path in {"/health", "/ready"}:
+                problem = self._on_loop(self._why_not_ready)
+                return health(start_response, problem if path == "/ready" else None)
+            with self._scraping:  # more threads would take more time from the broker
+                registry = CollectorRegistry()
+                read = self._metrics.everything if path == "/metrics" else self._metrics.clients
+                registry.register(_Copied(self._on_loop(read)))
+                if path == "/metrics":
+                    ProcessCollector(registry=registry)
+                return list(make_wsgi_app(registry)(environ, start_response))
+        except (TimeoutError, CancelledError):
+            return health(start_response, f"the broker has not answered for {ANSWER_S:.0f} s")
+
+    def _on_loop(self, read: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
+        if self._loop.is_closed():
+            raise CancelledError
+        return asyncio.run_coroutine_threadsafe(read(), self._loop).result(ANSWER_S)
+
+    async def _why_not_ready(self) -> str | None:
+        if not self._server.serving:
+            return "the broker waits for its cluster, or it stops"
+        if self._broker.quorum.leader_id < 0:
+            return "the broker knows no active controller"
+        own = self._broker.image.brokers.get(self._broker.node_id)
+        return None if own is None or own.active else "the broker is fenced"
+
+    def _forget_clients(self) -> None:
+        self._meter.forget_idle_clients()
+        self._loop.call_later(IDLE_CLIENTS_S, self._forget_clients)
+
+
+class _Copied(Collector):
+    """Gives copied numbers to the Prometheus library."""
+
+    def __init__(self, families: list[Family]) -> None:
+        self._families = families
+
+    def collect(self) -> Iterator[Metric]:
+        for name, text, labels, rows in self._families:
+            if rows and isinstance(rows[0][-1], tuple):
+                histogram = HistogramMetricFamily(name, text, labels=labels)
+                for *values, (counts, total) in rows:
+                    histogram.add_metric(values, list(zip(_BOUNDS, counts, strict=True)), total)
+                yield histogram
+                continue
+            family = (CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily)(name, text, labels=labels)
+            for *values, number in rows:
+                family.add_metric(list(map(str, values)), number)
+            yield family

@@ -1,0 +1,92 @@
+"""`serve --metrics`, `--log-format` and `--slow-request-ms` with real brokers."""
+
+import contextlib
+import json
+import socket
+
+import pytest
+from click.testing import CliRunner
+
+from support.observed import commit, get, metrics_urls, scrape
+from support.raw_client import FETCH, RawClient, batch, fetch_request
+from support.served import Served, wait_for
+from tautolog.cli.main import tautolog
+from tautolog.web import MOST_CONNECTIONS
+
+TOPICS = "kafka_server_brokertopicmetrics_"
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory):
+    arguments = ("--metrics", "127.0.0.1:0", "--log-format", "json", "--slow-request-ms", "1")
+    with Served(tmp_path_factory.mktemp("metrics"), {"offsets.topic.num.partitions": "1"}, arguments=arguments) as one:
+        yield one
+
+
+@pytest.fixture
+def url(served):
+    return metrics_urls(served)[0]
+
+
+def test_counts_are_exact(served, url):
+    values = [bytes(50_000)] * 3
+    size = len(batch(values))
+    with RawClient(served.address) as client, RawClient(served.address) as waiting:
+        client.create("counted")
+        client.produce("counted", values)
+        wanted = fetch_request("counted", 0, wait_ms=100_000)
+        wanted.min_bytes = size + 1  # the broker reads the first batch twice, and sends it once
+        sent = waiting.send(FETCH, 11, wanted)
+        assert client.produce("counted", [bytes(2_000_000)])[0] != 0
+        client.produce("counted", values)
+        waiting.receive(sent)
+        client.fetch("counted", 3)
+        commit(client, 'a "group"\n', "counted", {0: 2})
+    found = scrape(url)
+    totals = [
+        found[f"{TOPICS}{name}_total", "counted"] for name in ("messagesin", "bytesin", "messagesout", "bytesout")
+    ]
+    assert totals == [6, 2 * size, 9, 3 * size]
+    assert found["kafka_log_log_size", "0", "counted"] == 2 * size
+    assert found["kafka_consumergroup_lag", 'a "group"\n', "0", "counted"] == 4
+    assert found["kafka_network_requestmetrics_totaltimems_bucket", "+Inf", "Produce"] == 3
+    assert found["kafka_network_requestmetrics_totaltimems_count", "FetchConsumer"] == 2
+
+
+def test_health_checks_pass_beside_silent_and_invalid_peers(served, url):
+    address = "127.0.0.1", int(url.rpartition(":")[2])
+    with contextlib.ExitStack() as stack:
+        silent = [stack.enter_context(socket.create_connection(address, 20)) for _ in range(MOST_CONNECTIONS + 5)]
+        assert silent[0].recv(1) == b""
+        silent[-1].sendall(b"\xff\x00 nonsense\r\n\r\n")
+        assert [get(url + path)[0] for path in ("/health", "/ready", "/other")] == [200, 200, 404]
+    assert "Traceback" not in served.log_text()
+
+
+def test_log_lines_are_json_and_name_slow_requests(served):
+    def slow():
+        client.create(f"slow-{len(served.log_text())}", 50)
+        lines = map(json.loads, served.log_text().split("\n")[:-1])
+        return [line for line in lines if line["logger"] == "tautolog.request"]
+
+    with RawClient(served.address) as client:
+        line = wait_for(slow)[0]
+    assert (line["level"], line["client_host"]) == ("warning", "127.0.0.1")
+    assert line["total_ms"] == pytest.approx(line["local_ms"] + line["remote_ms"] + line["sync_ms"], abs=0.3)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("--metrics 9404", "an address is HOST:PORT"),
+        ("--metrics USED", "address already in use"),
+        ("--metrics 127.0.0.1:65535 --brokers 2", "take a lower port"),
+        ("--set log.format=xml", "choose plain, json"),
+        ("--set slow.request.ms=0", "from 1 on"),
+    ],
+)
+def test_wrong_options_are_refused_before_anything_is_written(served, tmp_path, arguments, message):
+    given = arguments.replace("USED", served.bootstrap).split()
+    result = CliRunner().invoke(tautolog, ["serve", "--data", str(tmp_path / "data"), *given])
+    assert (result.exit_code, list(tmp_path.iterdir())) == (64, [])
+    assert message in result.output
