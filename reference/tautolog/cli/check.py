@@ -88,7 +88,7 @@ def check(
     if page is not None and len(files) != 1:
         raise Usage(f"--html works with one file, not with {len(files)}")
     refused: list[Usage] = []
-    results = [_check_one(files[0], options, page)] if len(files) == 1 else _check_all(files, options, refused)
+    results = [check_one(files[0], options, page)] if len(files) == 1 else _check_all(files, options, refused)
     if not results:
         raise _all_of(refused)
     worst = max(result.verdict.outcome for result in results)
@@ -97,7 +97,7 @@ def check(
             document = {"verdict": str(worst), "files": [result.as_json() for result in results]}
             click.echo(json.dumps(document))
         elif len(results) == 1:
-            _print(results[0], certificate=certificate)
+            print_verdict(results[0], certificate=certificate)
         else:
             _print_table(results, certificate=certificate)
     except BrokenPipeError:  # the exit code still gives the verdict
@@ -127,7 +127,7 @@ def _files(paths: tuple[Path, ...]) -> Iterator[Path]:
             raise Usage(f"{path}: no such file or folder")
 
 
-def _check_one(file: Path, options: Options, page: Path | None) -> Checked:
+def check_one(file: Path, options: Options, page: Path | None) -> Checked:
     """Check one file in this process, and write its page if requested."""
     from tautolog_checkers.files import check_loaded
 
@@ -217,8 +217,8 @@ def _check_alone(file: Path, options: Options) -> Checked:
             return Checked(file=str(file), verdict=verdict, load_seconds=0.0)
 
 
-def _print(result: Checked, *, certificate: bool) -> None:
-    """Print one verdict with its reasons."""
+def print_verdict(result: Checked, *, certificate: bool = False, allowed: bool = True) -> None:
+    """Print one verdict with its reasons. With `allowed`, also list the anomalies that the rules allow."""
     from tautolog_checkers.guarantees import broken_guarantee
     from tautolog_checkers.report.text import abridged
 
@@ -230,6 +230,8 @@ def _print(result: Checked, *, certificate: bool) -> None:
     if guarantee is not None:
         click.echo(f"  broken guarantee: {guarantee}")
     for name, count in verdict.anomalies.items():
+        if not allowed and name not in verdict.forbidden:
+            continue
         click.echo(f"  {name}: {count}" + ("" if name in verdict.forbidden else " (allowed)"))
         for anomaly in verdict.examples[name][:3]:
             click.echo(f"    {abridged(anomaly.text)}")

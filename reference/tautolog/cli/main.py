@@ -26,6 +26,7 @@ COMMANDS = {
     "simulate": ("simulate", "Run the broker in a simulator that adds faults, and check the result."),
     "replay": ("replay", "Run a failure of the simulator again."),
     "experiment": ("experiment", "Answer a question about message queues with measurements."),
+    "record": ("record", "Use any Kafka cluster while it fails, then check that nothing is lost."),
     "check": ("check", "Check the history of a run: yours, Jepsen's or Tautolog's."),
     "prove": ("prove", "Prove that the models keep their guarantees, without any bound."),
     "explore": ("explore", "Visit every state of a small model and print the shortest trace of a bug."),

@@ -43,16 +43,9 @@ def create(
     as_json: bool,
 ) -> None:
     """Create the topic NAME."""
-    wanted = {
-        "num_partitions": partitions or -1,
-        "replication_factor": replication_factor or -1,
-        "configs": pairs(configs, "--config"),
-    }
+    wanted = pairs(configs, "--config")
     with cluster.admin() as admin:
-        answer = admin.create_topics({name: wanted}, raise_errors=False)
-        made = answer["topics"][0]
-        _check(cluster, f"topic {name}", made)
-        _wait(admin, name)
+        made = create_topic(admin, cluster, name, partitions, replication_factor, wanted)
         (found,) = admin.describe_topics([name])
     copies = len(found["partitions"][0]["replica_nodes"]) if found["partitions"] else made.get("replication_factor", -1)
     number = len(found["partitions"]) or made.get("num_partitions", -1)
@@ -96,7 +89,7 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, with_configs: bool, as
     With --configs, show the configs of the topic instead.
     """
     with cluster.admin() as admin:
-        documents = [_describe(admin, cluster, name) for name in names]
+        documents = [describe_topic(admin, cluster, name) for name in names]
     if as_json:
         printing.show_json(documents)
         return
@@ -113,7 +106,8 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, with_configs: bool, as
         printing.show(("topic", *(key.replace("_", " ") for key in keys)), lines, title=title)
 
 
-def _describe(admin: KafkaAdminClient, cluster: Cluster, name: str) -> dict[str, Any]:
+def describe_topic(admin: KafkaAdminClient, cluster: Cluster, name: str) -> dict[str, Any]:
+    """Return the partitions and the configs of a topic."""
     from kafka import TopicPartition
     from kafka.admin import ConfigResource
     from kafka.errors import KafkaError
@@ -176,19 +170,12 @@ def alter(
     name: str, *, cluster: Cluster, partitions: int | None, configs: tuple[str, ...], dropped: tuple[str, ...]
 ) -> None:
     """Change the configs or the number of partitions of NAME."""
-    changes: dict[str, Any] = dict(pairs(configs, "--config"))
+    changes = pairs(configs, "--config")
     if not changes and not dropped and partitions is None:
         raise Usage("topic alter changes nothing: give --partitions, --config or --delete-config")
     with cluster.admin() as admin:
-        from kafka.admin import AlterConfigOp, ConfigResource
-
         positions.partitions_of(admin, cluster, name)
-        changes.update(dict.fromkeys(dropped, (AlterConfigOp.DELETE, None)))
-        if changes:
-            answer = admin.alter_configs([ConfigResource("TOPIC", name, changes)], raise_on_unknown=False)
-            failure = error_in(answer["topic"][name])
-            if failure is not None:
-                raise Failed(cluster.refusal(f"the configs of topic {name}", *failure))
+        change_configs(admin, cluster, name, changes | dict.fromkeys(dropped))
         if partitions is not None:
             result = admin.create_partitions({name: partitions}, raise_errors=False).results[0]
             if result.error_code:
@@ -215,9 +202,37 @@ def delete(names: tuple[str, ...], *, cluster: Cluster) -> None:
         raise Failed("; ".join(failures))
 
 
-def _check(cluster: Cluster, what: str, answer: dict[str, Any]) -> None:
-    if answer["error_code"] != ErrorCode.NONE:
-        raise Failed(cluster.refusal(what, answer["error_code"], answer.get("error_message")))
+def create_topic(
+    admin: KafkaAdminClient,
+    cluster: Cluster,
+    name: str,
+    partitions: int | None,
+    replication_factor: int | None,
+    configs: dict[str, str],
+    *,
+    validate_only: bool = False,
+) -> dict[str, Any]:
+    """Create a topic and return the answer of the cluster. None means the default of the cluster."""
+    wanted = {"num_partitions": partitions or -1, "replication_factor": replication_factor or -1, "configs": configs}
+    made: dict[str, Any]
+    (made,) = admin.create_topics({name: wanted}, validate_only=validate_only, raise_errors=False)["topics"]
+    if made["error_code"] != ErrorCode.NONE:
+        raise Failed(cluster.refusal(f"topic {name}", made["error_code"], made.get("error_message")))
+    if not validate_only:
+        _wait(admin, name)
+    return made
+
+
+def change_configs(admin: KafkaAdminClient, cluster: Cluster, name: str, configs: dict[str, str | None]) -> None:
+    """Set configs of a topic. None removes a config."""
+    from kafka.admin import AlterConfigOp, ConfigResource
+
+    if configs:
+        changes = {key: (AlterConfigOp.DELETE, None) if value is None else value for key, value in configs.items()}
+        answer = admin.alter_configs([ConfigResource("TOPIC", name, changes)], raise_on_unknown=False)
+        failure = error_in(answer["topic"][name])
+        if failure is not None:
+            raise Failed(cluster.refusal(f"the configs of topic {name}", *failure))
 
 
 def _wait(admin: KafkaAdminClient, name: str) -> None:

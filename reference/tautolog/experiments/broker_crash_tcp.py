@@ -19,7 +19,7 @@ from kafka.admin import KafkaAdminClient, NewTopic
 from kafka.errors import KafkaError
 
 from tautolog.campaign.demo.broker import Brokers
-from tautolog.campaign.demo.clients import PATIENT, silence_client_log
+from tautolog.campaign.live.clients import PATIENT, silence_client_log
 from tautolog.experiments import broker_crash
 from tautolog.experiments.broker_crash import ACKS, FAILURE, KILLED, LEADER, MIN_INSYNC, REPLICAS, UNCLEAN
 from tautolog.experiments.experiment import Row, Settings, spelled

@@ -23,7 +23,7 @@ from kafka import KafkaProducer
 from kafka.admin import KafkaAdminClient, NewTopic
 
 from tautolog.campaign.demo.broker import Brokers
-from tautolog.campaign.demo.clients import PATIENT, silence_client_log
+from tautolog.campaign.live.clients import PATIENT, silence_client_log
 from tautolog.experiments import burst
 from tautolog.experiments.burst import (
     FACTOR,

@@ -21,7 +21,7 @@ from kafka import TopicPartition
 from kafka.admin import KafkaAdminClient, NewTopic
 
 from tautolog.campaign.demo.broker import Brokers
-from tautolog.campaign.demo.clients import PATIENT, silence_client_log
+from tautolog.campaign.live.clients import PATIENT, silence_client_log
 from tautolog.experiments import cut_off_consumer
 from tautolog.experiments.cut_off_consumer import (
     ACT_AFTER_S,

@@ -19,8 +19,8 @@ import pytest
 from support.raw_client import RawClient
 from support.served import TIMEOUT_S, wait_for
 from tautolog.campaign.demo.broker import Brokers
-from tautolog.campaign.demo.clients import PRODUCER, TOPIC, leader, silence_client_log
-from tautolog.campaign.demo.run import kill_the_leader, run_with
+from tautolog.campaign.demo.run import PRODUCER, TOPIC, kill_the_leader, leader, run_with
+from tautolog.campaign.live.clients import silence_client_log
 from tautolog.cli.demo import ROWS
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.net.proxy import Proxy

@@ -71,22 +71,6 @@ def test_topic_as_a_queue(serve, tmp_path):
         worker.terminate()
 
 
-def test_recorded_history_is_checked(broker, tmp_path):
-    page = "docs/how-to/check-your-kafka.md"
-    (tmp_path / "record.py").write_text(python_example(page), encoding="utf-8")
-    subprocess.run(
-        [sys.executable, "record.py", broker.bootstrap, "check-1"], cwd=tmp_path, check=True, timeout=TIMEOUT_S
-    )
-    check = [sys.executable, "-m", "tautolog", "check", "history.jsonl"]
-    assert subprocess.run(check, cwd=tmp_path, check=False, timeout=TIMEOUT_S).returncode == 0
-    history = tmp_path / "history.jsonl"
-    history.write_text(history.read_text(encoding="utf-8").replace("[700, 700], ", ""), encoding="utf-8")
-    result = subprocess.run(check, cwd=tmp_path, check=False, timeout=TIMEOUT_S, capture_output=True, text=True)
-    assert result.returncode == 1
-    shown = re.search(r"^  lost-write: .*$", (ROOT / page).read_text(encoding="utf-8"), re.MULTILINE)[0]
-    assert shown in result.stdout
-
-
 def commands(page):
     """The `tautolog` commands in the part of a page that needs a running broker."""
     text = (ROOT / page).read_text(encoding="utf-8").split("## 3.")[1].split("## 4.")[0]

@@ -2,27 +2,24 @@
 
 import threading
 
+from kafka import TopicPartition
 from kafka.errors import KafkaTimeoutError
 
-from tautolog.campaign.demo import clients
-from tautolog.campaign.demo.history_file import HistoryFile
+from tautolog.campaign.live import clients
+from tautolog.campaign.live.history_file import HistoryFile
 
 
 class SilentBrokerProducer:
     """A KafkaProducer whose broker never answers."""
-
-    def __init__(self, **_):
-        pass
 
     def partitions_for(self, _topic):
         raise KafkaTimeoutError("no answer")
 
 
 def test_failed_producer_ends_and_keeps_its_exception(tmp_path, monkeypatch):
-    monkeypatch.setattr(clients, "KafkaProducer", SilentBrokerProducer)
     monkeypatch.setattr(threading, "excepthook", lambda _: None)
     with HistoryFile(tmp_path / "history.jsonl") as recorder:
-        producer = clients.OrderProducer("127.0.0.1:1", recorder, partitions=1, total=1, rate=1.0)
+        producer = clients.OrderProducer(SilentBrokerProducer(), recorder, [TopicPartition("orders", 0)], range(1), 1.0)
         producer.thread.start()
         producer.thread.join()
     assert producer.finished.is_set()

@@ -7,28 +7,32 @@ from __future__ import annotations
 
 import shutil
 import threading
+import time
 from collections.abc import Callable
+from contextlib import closing, suppress
 from pathlib import Path
 
 import attrs
+from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import KafkaAdminClient, NewTopic
+from kafka.errors import KafkaTimeoutError
 
 from tautolog.campaign.demo.broker import Brokers
-from tautolog.campaign.demo.clients import (
+from tautolog.campaign.demo.orders import worker
+from tautolog.campaign.demo.workers import Workers
+from tautolog.campaign.live.clients import (
     PATIENT,
-    TOPIC,
+    PRODUCING,
     OrderProducer,
-    leader,
     read_everything,
     silence_client_log,
-    wait_for_group,
 )
-from tautolog.campaign.demo.history_file import HistoryFile
-from tautolog.campaign.demo.workers import Workers
+from tautolog.campaign.live.history_file import HistoryFile
 
 PARTITIONS, WORKERS, ORDERS, RATE = 6, 3, 6000, 1200
 GROUP_SECONDS, READ_SECONDS = 300.0, 300.0
-READER = 9
+TOPIC, PRODUCER = "orders", "demo-producer"
+PLACES = [TopicPartition(TOPIC, part) for part in range(PARTITIONS)]
 RULES = "at-least-once"
 """The rules of the checkers for the demo's clients. The history names them."""
 HISTORY = "history.jsonl"
@@ -123,7 +127,8 @@ def _run(
     admin.create_topics([NewTopic(name=TOPIC, num_partitions=PARTITIONS, replication_factor=-1)])
     admin.close()
     workers.start(brokers.bootstrap)
-    producer = OrderProducer(brokers.bootstrap, recorder, partitions=PARTITIONS, total=orders, rate=rate)
+    client = KafkaProducer(bootstrap_servers=brokers.bootstrap, client_id=PRODUCER, **PRODUCING)
+    producer = OrderProducer(client, recorder, PLACES, range(orders), rate)
     producer.thread.start()
     pause = threading.Event()
     while producer.sent < orders // 2 and not producer.finished.is_set():
@@ -133,12 +138,15 @@ def _run(
     restart_seconds = fault(brokers, recorder)
     while not producer.finished.wait(0.05):
         progress(f"{producer.acknowledged} orders acknowledged", producer.sent / orders * 0.8)
+    with suppress(KafkaTimeoutError):  # the producer has this failure, too
+        client.close(timeout=5)
     progress("waiting for the workers", 0.9)
-    wait_for_group(brokers.bootstrap, PARTITIONS, workers, GROUP_SECONDS)
+    wait_for_group(brokers.bootstrap, workers, GROUP_SECONDS)
     if code := workers.stop():
         recorder.event("cluster", "info", "incomplete", f"the workers ended with exit code {code}: read {workers.log}")
     progress("reading everything once more", 0.95)
-    read_everything(brokers.bootstrap, recorder, PARTITIONS, READER, READ_SECONDS)
+    with closing(KafkaConsumer(bootstrap_servers=brokers.bootstrap, client_id="demo-reader", **PATIENT)) as reader:
+        read_everything(reader, recorder, PLACES, READ_SECONDS)
     if producer.failure is not None:
         problem = f"the producer failed: {type(producer.failure).__name__}: {producer.failure}"
         recorder.event("cluster", "info", "incomplete", problem)
@@ -151,3 +159,27 @@ def _run(
         unavailable_seconds=producer.unavailable_ns / 1e9,
         restart_seconds=restart_seconds,
     )
+
+
+def leader(bootstrap: str) -> int:
+    """Return the broker that leads partition 0."""
+    admin = KafkaAdminClient(bootstrap_servers=bootstrap, **PATIENT)
+    try:
+        (topic,) = admin.describe_topics([TOPIC])
+        return next(int(part["leader_id"]) for part in topic["partitions"] if part["partition_index"] == 0)
+    finally:
+        admin.close()
+
+
+def wait_for_group(bootstrap: str, workers: Workers, seconds: float) -> None:
+    """Wait until the group has committed the end of every partition, the workers have ended, or time is up."""
+    consumer = KafkaConsumer(bootstrap_servers=bootstrap, client_id="demo-lag", group_id=worker.group, **PATIENT)
+    pause, deadline = threading.Event(), time.monotonic() + seconds
+    try:
+        ends = consumer.end_offsets(PLACES)
+        while time.monotonic() < deadline and workers.running:
+            if all((consumer.committed(place) or 0) >= ends[place] for place in PLACES):
+                return
+            pause.wait(0.1)
+    finally:
+        consumer.close(autocommit=False)

@@ -1,7 +1,7 @@
-"""Writes the history of a demo: one JSON line for each event, from many threads.
+"""Writes the history of a run: one JSON line for each event, from many threads.
 
-The worker processes write to the same file, so each line is appended at once. The events have their real order and time. If an
-operation is still open at the end of the demo, the checkers treat its result as unknown.
+Worker processes can write to the same file, so each line is appended at once. The events have their real order and time. If an
+operation is still open at the end of the run, the checkers treat its result as unknown.
 """
 
 from __future__ import annotations

@@ -1,0 +1,105 @@
+"""`tautolog record` with real brokers: each verdict, and the faults of `--chaos`."""
+
+import json
+from contextlib import closing
+
+import pytest
+from kafka import KafkaAdminClient
+
+from support.command import command
+from tautolog.campaign.live import load
+from tautolog.campaign.live.history_file import HistoryFile
+from tautolog.core.ports import StorageError
+from tautolog.net.server import explain
+from tautolog.testing.chaos import Chaos
+
+SMALL = ("--seconds", 1, "--rate", 100, "--partitions", 2, "--consumers", 1)
+
+
+def record(folder, *options):
+    code, text = command("record", "--out", folder / "history.jsonl", "--json", *options)
+    return code, json.loads(text)
+
+
+def events(folder):
+    return [json.loads(line) for line in (folder / "history.jsonl").read_text().splitlines()]
+
+
+def before_the_last_read(monkeypatch, action):
+    read = load.read_everything
+
+    def changed(reader, recorder, places, seconds):
+        read(reader, recorder, places, action(places) or seconds)
+
+    monkeypatch.setattr(load, "read_everything", changed)
+
+
+def test_healthy_cluster_holds_and_keeps_no_topic(broker, tmp_path):
+    code, result = record(tmp_path, "--bootstrap", broker.bootstrap, *SMALL)
+    assert code == 0, result
+    assert result["counts"]["polled"] >= result["counts"]["acknowledged"] > 0
+    assert {"send", "poll", "assigned", "commit", "committed", "final-read"} <= {e["f"] for e in events(tmp_path)}
+    assert result["topic"] not in command("topic", "list", "--bootstrap", broker.bootstrap)[1]
+
+
+@pytest.mark.parametrize("acks", ["1", pytest.param("all", marks=pytest.mark.nightly)])
+def test_lost_record_is_a_violation(broker, tmp_path, monkeypatch, acks):
+    def lose(places):
+        with closing(KafkaAdminClient(bootstrap_servers=broker.bootstrap)) as admin:
+            admin.delete_records({places[0]: 1})
+
+    before_the_last_read(monkeypatch, lose)
+    code, result = record(tmp_path, "--bootstrap", broker.bootstrap, "--acks", acks, *SMALL)
+    assert code == 1
+    assert result["reason"].startswith("vanished: ")
+    assert command("topic", "delete", result["topic"], "--bootstrap", broker.bootstrap)[0] == 0
+
+
+@pytest.mark.nightly
+def test_cluster_that_stays_down_is_unknown(serve, tmp_path, monkeypatch):
+    broker = serve()
+    before_the_last_read(monkeypatch, lambda _: broker.kill() or 1.0)
+    code, result = record(tmp_path, "--bootstrap", broker.bootstrap, *SMALL)
+    assert code == 2
+    assert result["reason"].startswith("the last read failed")
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        (("--chaos", "kill,flood"), "there is no fault 'flood'"),
+        (("--chaos", "kill", "--bootstrap", "a:1"), "leave out --bootstrap"),
+        (("--chaos", "kill", "--out", "missing/history.jsonl"), "No such file"),
+        (("--out", "history.log"), "must end in .jsonl"),
+    ],
+)
+def test_wrong_usage(options, words):
+    code, text = command("record", *options)
+    assert code == 64
+    assert words in text
+
+
+@pytest.mark.parametrize("error", [KeyError(7), StorageError("damaged")])
+def test_broker_that_stops_by_itself_is_recorded(tmp_path, error):
+    with HistoryFile(tmp_path / "history.jsonl") as recorder:
+        Chaos(None, [], recorder).record_failures(f"broker 1: INFO stopping\nbroker 2: ERROR {explain(error)[1]}\n")
+    assert [(event["process"], event["f"]) for event in events(tmp_path)] == [("broker-2", "failed")]
+
+
+@pytest.mark.nightly
+def test_all_faults_of_chaos_lose_nothing(tmp_path):
+    code, result = record(tmp_path, "--chaos", "kill,pause,cut", "--seconds", 60)
+    assert code == 0, result
+    assert all(result["counts"][fault] for fault in ("kill", "pause", "cut"))
+
+
+@pytest.mark.nightly
+def test_thousand_kills_under_load_lose_nothing(tmp_path):
+    """Several runs share the kills, so that each history stays small. Short segments let kills meet new files."""
+    kills = 0
+    while kills < 1000:
+        code, result = record(tmp_path, "--chaos", "kill", "--seconds", 240, "--config", "segment.ms=5000")
+        assert code == 0, result
+        assert result["counts"]["kill"]
+        kills += result["counts"]["kill"]
+        print(result["counts"], flush=True)  # noqa: T201  # `pytest -s` shows the progress
