@@ -21,6 +21,9 @@ COMMANDS = {
     "produce": ("produce", "Write records to a topic."),
     "consume": ("consume", "Print the records of a topic."),
     "group": ("group", "List, describe, reset and delete consumer groups."),
+    "backup": ("backup", "Save the records and the configs of a topic in a file."),
+    "restore": ("backup", "Create a topic from a backup."),
+    "fsck": ("fsck", "Find damage in a data directory, and predict the losses of a start."),
     "work": ("work", "Run a worker: handlers in a consumer group."),
     "dead-letters": ("dead_letters", "List, show and redrive messages that no handler could process."),
     "simulate": ("simulate", "Run the broker in a simulator that adds faults, and check the result."),
@@ -34,7 +37,7 @@ COMMANDS = {
     "bugs": ("bugs", "Show known bugs of Kafka, Raft and workers, each with its shortest trace."),
     "convert": ("convert", "Convert a history to another format."),
 }
-"""Command name -> its module in this package and its help line. The click command has the name of the module."""
+"""Command name -> its module in this package and its help line. The click command has the same name."""
 
 
 FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)

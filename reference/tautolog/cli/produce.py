@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from tautolog.cli import printing, records
+from tautolog.cli import nulls, printing, records
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
 from tautolog.cli.topic import HELP
@@ -20,6 +20,10 @@ if TYPE_CHECKING:
 ACKS: Final[dict[str, int]] = {"all": -1, "1": 1, "0": 0}
 FLUSH_SECONDS: Final = 60.0
 """The timeout for the last acknowledgements."""
+WINDOW_BYTES: Final = 16 << 20
+"""After this much data, a sender waits for its acknowledgements. The client library has no limit for its memory."""
+RECORD_BYTES: Final = 1000
+"""The approximate memory of the client library for one open send."""
 HINT: Final = (
     "Perhaps the disk of a broker is full, or replicas are missing. `tautolog cluster` and the brokers' logs show more."
 )
@@ -82,7 +86,7 @@ def produce(
         try:
             for record in outgoing:
                 place = record.partition if record.partition is not None else partition
-                sender.send(record._replace(headers=record.headers + shared, partition=place))
+                sender.send(record._replace(headers=[*record.headers, *shared], partition=place))
         except click.ClickException as error:
             sender.finish()
             if not sender.done:
@@ -115,6 +119,7 @@ class Sender:
 
     def __init__(self, producer: KafkaProducer, cluster: Cluster, topic: str) -> None:
         self.done = 0
+        self._window_bytes = 0
         self._producer = producer
         self._cluster = cluster
         self._topic = topic
@@ -129,9 +134,7 @@ class Sender:
         from kafka.errors import KafkaTimeoutError
 
         try:
-            future = self._producer.send(
-                self._topic, record.value, record.key, record.headers, record.partition, record.timestamp
-            )
+            future = nulls.send(self._producer, self._topic, record)
         except KafkaTimeoutError:
             self._raise_failure()
             raise Failed(f"{self._cluster} accepts no records for topic {self._topic}: timed out") from None
@@ -139,6 +142,10 @@ class Sender:
             raise Failed(f"topic {self._topic} cannot be written to: {error}") from None
         future.add_callback(self._acknowledged)
         future.add_errback(self._failed)
+        self._window_bytes += RECORD_BYTES + record.size
+        if self._window_bytes > WINDOW_BYTES:
+            self._window_bytes = 0
+            self.finish()
 
     def finish(self) -> None:
         """Wait until all records are answered, then raise the first error."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 from tautolog.cli import positions
@@ -23,9 +23,15 @@ class Outgoing(NamedTuple):
 
     key: bytes | None
     value: bytes | None
-    headers: list[tuple[str, bytes]]
+    headers: Sequence[tuple[str, bytes | None]]
     partition: int | None = None
     timestamp: int | None = None
+
+    @property
+    def size(self) -> int:
+        """The bytes of the key, the value and the headers. The two lengths of a header need up to ten bytes."""
+        headers = sum(len(name.encode()) + len(value or b"") + 10 for name, value in self.headers)
+        return len(self.key or b"") + len(self.value or b"") + headers
 
 
 ESCAPES: Final = {"n": b"\n", "t": b"\t", "r": b"\r", "0": b"\0", "\\": b"\\"}
@@ -134,17 +140,17 @@ def from_json(line: bytes, where: str) -> Outgoing:
     partition, timestamp = document.get("partition"), document.get("timestamp")
     if isinstance(timestamp, str):
         timestamp = positions.parse_time(timestamp, f"{where}: timestamp")
-    for name, number in (("partition", partition), ("timestamp", timestamp)):
-        if number is not None and (not isinstance(number, int) or isinstance(number, bool) or number < 0):
+    for name, number, least in (("partition", partition, 0), ("timestamp", timestamp, -1)):  # -1: no timestamp
+        if number is not None and (not isinstance(number, int) or isinstance(number, bool) or number < least):
             raise Usage(f"{where}: {name} is {number!r}: expected a number, 0 or greater")
     headers = document.get("headers") or {}
     try:
         listed = list(headers.items()) if isinstance(headers, dict) else [(name, value) for name, value in headers]
-        sent = [(str(name), _sent(value, where) or b"") for name, value in listed]
+        sent = [(str(name), _sent(value, where)) for name, value in listed]
     except (TypeError, ValueError):
         raise Usage(f"{where}: headers must be an object or a list of pairs") from None
     key, value = _sent(document.get("key"), where), _sent(document.get("value"), where)
-    if key is None and value is None:
+    if "key" not in document and "value" not in document:
         raise Usage(f"{where} has neither a key nor a value")
     return Outgoing(key, value, sent, partition, timestamp)
 

@@ -69,11 +69,13 @@ def claim(root: Path, node_id: int | None = None, cluster_id: str | None = None)
     return identity, lock
 
 
-def check(root: Path, node_id: int, cluster_id: str) -> None:
-    """Raise `Refused` if a broker could not `claim` the directory now. This changes nothing."""
-    if _identity(root, node_id, cluster_id) is not None and (root / LOCK).exists():
+def check(root: Path, node_id: int | None = None, cluster_id: str | None = None) -> Identity | None:
+    """Return the identity, or None for a new directory. Raises `Refused` if a broker could not `claim` it. This changes nothing."""
+    identity = _identity(root, node_id, cluster_id)
+    if identity is not None and (root / LOCK).exists():
         with (root / LOCK).open("rb") as lock:
             _lock(root, lock.fileno())
+    return identity
 
 
 def _lock(root: Path, lock: int) -> None:
@@ -175,7 +177,7 @@ def _write_marker(root: Path, identity: Identity) -> None:
     text = f"version=1\nwritten.by=tautolog\ncluster.id={identity.cluster_id}\nnode.id={identity.node_id}\n"
     text += f"directory.id={_text(identity.directory_id)}\n"
     _replace(root, MARKER, text)
-    _sync_folder(root.parent)
+    sync_folder(root.parent)
 
 
 def _replace(root: Path, name: str, text: str) -> None:
@@ -185,10 +187,11 @@ def _replace(root: Path, name: str, text: str) -> None:
         file.flush()
         os.fsync(file.fileno())
     (root / REPLACING).replace(root / name)
-    _sync_folder(root)
+    sync_folder(root)
 
 
-def _sync_folder(folder: Path) -> None:
+def sync_folder(folder: Path) -> None:
+    """Make the names in a folder durable."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)

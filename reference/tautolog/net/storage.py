@@ -358,18 +358,26 @@ class FileStorage:
             self._folders[folder.parent] = None
 
 
+def replacements(folder: Path, names: list[str]) -> list[tuple[str, str | None]]:
+    """Return the unfinished replacements in a folder, the oldest first. Each has its final name, or None if it is incomplete."""
+    found = sorted(filter(None, map(_REPLACEMENT.fullmatch, names)), key=lambda match: int(match[2]))
+    return [
+        (match[0], match[1] if crc32c((folder / match[0]).read_bytes()) == int(match[3], 16) else None)
+        for match in found
+    ]
+
+
 def _finish_replacements(root: Path) -> None:
     """Finish the replacements of the last process: if the new content is complete, it replaces the old content."""
     for place, _, names in os.walk(root):
         folder = Path(place)
-        found = [match for name in names if (match := _REPLACEMENT.fullmatch(name))]
-        for match in sorted(found, key=lambda match: int(match[2])):
-            file = folder / match[0]
-            if crc32c(file.read_bytes()) == int(match[3], 16):
-                _sync_path(file)
-                file.replace(folder / match[1])
+        found = replacements(folder, names)
+        for name, target in found:
+            if target is None:
+                (folder / name).unlink()
             else:
-                file.unlink()
+                _sync_path(folder / name)
+                (folder / name).replace(folder / target)
         if found:
             _sync_path(folder)
 

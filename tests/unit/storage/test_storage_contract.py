@@ -3,11 +3,13 @@
 import pytest
 
 from tautolog.core.ports import StorageError
+from tautolog.net.overlay import Overlay
 from tautolog.net.storage import FileStorage
 from tautolog.sim.disk import SimDisk
 
 STORAGES = {
     "SimDisk": lambda _: SimDisk(),
+    "Overlay": Overlay,
     "FileStorage": FileStorage,
     "FileStorage with few descriptors": lambda path: FileStorage(path, descriptors=8),
 }

@@ -28,7 +28,7 @@ from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.scan import scan
 from tautolog.core.log.segment import INDEX, LOG, MAX_RELATIVE_OFFSET, TIMEINDEX, Report, Segment, file_name, offsets_of
 from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import Storage, WhenDurable
+from tautolog.core.ports import Storage, StorageError, WhenDurable
 from tautolog.core.records.batch import COMPRESSION_MASK, DELETE_HORIZON, HEADER_SIZE, Batch, parse
 from tautolog.core.records.codecs import Codec, packed, plain
 from tautolog.core.records.errors import RecordsError
@@ -104,8 +104,11 @@ def finish_swaps(storage: Storage, folder: str, names: list[str]) -> list[str]:
         swap = file_name(folder, base_offset, SWAP)
         storage.mark_dirty(swap)
         end = base_offset
-        for _, batch, _ in scan(storage, swap, 0, storage.size(swap), verify=False):
-            end = batch.next_offset
+        try:
+            for _, batch, _ in scan(storage, swap, 0, storage.size(swap), verify=False):
+                end = batch.next_offset
+        except RecordsError as error:
+            raise StorageError(f"{swap} is damaged: {error}") from None
         for _ in replace_segments(storage, folder, base_offset, end, lambda: None):  # the indexes are built later
             storage.sync_all()
     storage.sync_all()

@@ -17,7 +17,17 @@ from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.scan import scan
-from tautolog.core.log.segment import INDEX, LOG, SNAPSHOT, TIMEINDEX, Report, Segment, file_name, offsets_of
+from tautolog.core.log.segment import (
+    INDEX,
+    LOG,
+    MAX_RELATIVE_OFFSET,
+    SNAPSHOT,
+    TIMEINDEX,
+    Report,
+    Segment,
+    file_name,
+    offsets_of,
+)
 from tautolog.core.ports import Instant, Storage
 from tautolog.core.records.errors import RecordsError
 
@@ -234,9 +244,10 @@ class Recovery:
 
     def _walk(self, segment: Segment, position: int, size: int) -> None:
         epochs, producers, states_from, end = self.epochs, self.producers, self._states_from, self.end_offset
+        highest = segment.base_offset + MAX_RELATIVE_OFFSET  # no checksum covers the base offset of a batch
         try:
             for at, batch, chunk in scan(self._storage, segment.log_path, position, size, verify=True):
-                if batch.base_offset < end or batch.last_offset_delta < 0:
+                if not end <= batch.base_offset <= batch.last_offset <= highest:
                     raise RecordsError(f"offset {batch.base_offset} follows {end - 1}")
                 if batch.leader_epoch > epochs.latest:
                     epochs.assign(batch.leader_epoch, batch.base_offset)

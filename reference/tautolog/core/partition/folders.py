@@ -15,6 +15,7 @@ from base64 import urlsafe_b64encode
 from collections.abc import Mapping
 from typing import Final
 
+from tautolog.core.metadata.image import Image
 from tautolog.core.node import METADATA_FOLDER
 from tautolog.core.ports import StorageError
 from tautolog.core.runtime import Runtime
@@ -33,6 +34,16 @@ def folder_of(topic: str, topic_id: bytes, index: int) -> str:
     """The name of a partition's folder. A long topic name is shortened. The id keeps the name unique."""
     tail = f"-{index}@{urlsafe_b64encode(topic_id).decode().rstrip('=')}"
     return topic[: _LONGEST_NAME - len(tail) - len(DELETED)] + tail
+
+
+def owned_folders(image: Image, node_id: int) -> dict[str, str]:
+    """The folder of each partition with a replica on this node, by the name of the partition."""
+    return {
+        f"{topic.name}-{index}": folder_of(topic.name, topic.topic_id, index)
+        for topic in image.topics.values()
+        for index, state in enumerate(topic.partitions)
+        if node_id in state.replicas
+    }
 
 
 class Folders:

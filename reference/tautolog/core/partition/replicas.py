@@ -20,7 +20,7 @@ from tautolog.core.log.work import RecoveryWork
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import Durable
-from tautolog.core.partition.folders import Folders, folder_of
+from tautolog.core.partition.folders import Folders, folder_of, owned_folders
 from tautolog.core.partition.maintenance import Maintenance
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replication import Replication
@@ -98,14 +98,7 @@ class Replicas:
         self._started = True
         runtime = self._runtime
         try:
-            self._folders.start(
-                {
-                    f"{topic.name}-{index}": folder_of(topic.name, topic.topic_id, index)
-                    for topic in self._metadata.image.topics.values()
-                    for index, state in enumerate(topic.partitions)
-                    if self._node_id in state.replicas
-                }
-            )
+            self._folders.start(owned_folders(self._metadata.image, self._node_id))
         except StorageError as error:
             runtime.report("error", f"the folders of old partitions cannot be renamed: {error}")
         Maintenance(

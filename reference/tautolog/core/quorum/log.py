@@ -54,21 +54,27 @@ class MetadataLog:
         content = Snapshot([], None)
         if known:
             content = self._load(known[-1])
+        offset = self.snapshot.offset
         try:
-            for batch, chunk in self._log.batches(self.snapshot.offset):
+            for batch, chunk in self._log.batches(offset):
+                if batch.base_offset > offset:
+                    break
+                offset = batch.next_offset
                 self._note(batch, chunk)
                 self.unsnapshotted_bytes += batch.size
         except RecordsError as error:
             raise StorageError(f"{METADATA_FOLDER}: {error}") from error
+        if offset < self._log.end_offset:
+            raise StorageError(f"{METADATA_FOLDER}: neither the log nor a snapshot has offset {offset}")
         return content
 
     def _load(self, snapshot: SnapshotId) -> Snapshot:
         storage = self._runtime.storage
         try:
             data = storage.read(snapshot.path, 0, storage.size(snapshot.path))
-            content = snapshots.decode(data, snapshot.path)
+            content = snapshots.decode(data, "the snapshot")
         except RecordsError as error:
-            raise StorageError(str(error)) from error
+            raise StorageError(f"{snapshot.path} cannot be read: {error}") from error
         last = self._log.batch_at(snapshot.offset - 1) if self._log.start_offset < snapshot.offset else None
         if self._log.end_offset < snapshot.offset or (last is not None and last.leader_epoch != snapshot.epoch):
             # A crash has interrupted `install`: the log is still the old one.

@@ -1,0 +1,133 @@
+"""`tautolog backup` and `restore`. librdkafka writes and reads the topics, so the comparison does not depend on their client."""
+
+import gzip
+import io
+import json
+from contextlib import closing
+
+import pytest
+from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
+
+from support.command import command
+from support.served import TIMEOUT_S
+from tautolog.cli import backup, backup_file, produce
+from tautolog.cli.errors import Usage
+
+RECORDS = [
+    {"key": b"k", "value": "ä\n\u2028".encode(), "headers": [("a", b"1"), ("a", b"\xff"), ("null", None), ("", b"")]},
+    {"key": b"\xfe", "value": None, "timestamp": 946_684_800_000},
+    {"key": None, "value": None, "partition": 2},
+    {"key": b"", "value": b"", "partition": 2},
+    {"key": None, "value": b"x" * 70_000},  # it fits into max.message.bytes only with compression
+]
+
+
+@pytest.fixture(scope="module")
+def run(broker):
+    return lambda *arguments, **options: command(*arguments, "--bootstrap", broker.bootstrap, **options)
+
+
+def fill(broker, run, topic, *configs):
+    options = [f"--config={config}" for config in ("retention.ms=-1", "max.message.bytes=5000", *configs)]
+    assert run("topic", "create", topic, "--partitions", 3, *options)[0] == 0
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "compression.type": "gzip"})
+    for record in RECORDS:
+        producer.produce(topic, **{"partition": 0, **record})
+    assert producer.flush(TIMEOUT_S) == 0
+
+
+def read(broker, topic, partitions=3):
+    config = {"group.id": "reader", "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 10}
+    found = []
+    with closing(Consumer({"bootstrap.servers": broker.bootstrap, **config})) as consumer:
+        consumer.assign([TopicPartition(topic, index, OFFSET_BEGINNING) for index in range(partitions)])
+        for _ in range(partitions):
+            while not (one := consumer.poll(TIMEOUT_S)).error():
+                found.append((one.partition(), one.offset(), one.timestamp()[1], one.key(), one.headers(), one.value()))
+    return sorted(found)
+
+
+@pytest.fixture(scope="module")
+def saved(broker, run, tmp_path_factory):
+    file = tmp_path_factory.mktemp("saved") / "saved.gz"
+    fill(broker, run, file.parent.name)
+    assert run("backup", file.parent.name, file)[0] == 0
+    return file
+
+
+@pytest.mark.parametrize("timestamps", ["CreateTime", "LogAppendTime"])
+def test_restored_topic_equals_the_saved_one(broker, run, tmp_path, monkeypatch, timestamps):
+    monkeypatch.setattr(produce, "WINDOW_BYTES", 2000)
+    topic, copy, file = tmp_path.name, f"{tmp_path.name}-copy", tmp_path / "backup.gz"
+    fill(broker, run, topic, f"message.timestamp.type={timestamps}")
+    run("topic", "alter", topic, "--config", "message.timestamp.before.max.ms=1000")
+    assert run("backup", topic, file) == (0, f"saved 5 records of topic {topic}\n")
+    assert run("restore", "-", "--topic", copy, stdin=file.read_bytes()) == (0, f"restored 5 records to topic {copy}\n")
+    assert read(broker, copy) == read(broker, topic)
+    first, second = json.loads(run("topic", "describe", topic, copy, "--json")[1])
+    assert (second["configs"], len(second["partitions"])) == (first["configs"], 3)
+
+
+def test_aborted_and_open_transactions_are_not_saved(broker, run, tmp_path):
+    topic, file = tmp_path.name, tmp_path / "backup.gz"
+    run("topic", "create", topic)
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": topic})
+    producer.init_transactions(TIMEOUT_S)
+    for value, end in (
+        ("committed", producer.commit_transaction),
+        ("aborted", producer.abort_transaction),
+        ("open", producer.flush),
+    ):
+        producer.begin_transaction()
+        producer.produce(topic, value)
+        producer.flush(TIMEOUT_S)
+        end(TIMEOUT_S)
+    assert run("backup", topic, file)[0] == 0
+    producer.abort_transaction(TIMEOUT_S)
+    assert [record.value for record in backup_file.read(io.BytesIO(file.read_bytes()), "f")] == [b"committed"]
+
+
+def test_each_cut_and_each_changed_byte_is_noticed(saved):
+    data = saved.read_bytes()
+    for at in range(len(data)):
+        with pytest.raises(Usage):
+            backup_file.verify(io.BytesIO(data[:at]), "f")
+        changed = data[:at] + bytes([data[at] ^ 4]) + data[at + 1 :]
+        try:
+            backup_file.verify(io.BytesIO(changed), "f")
+        except Usage:
+            continue
+        assert gzip.decompress(changed) == gzip.decompress(data)  # for example the time in the header of gzip
+
+
+@pytest.mark.parametrize(
+    ("change", "words"),
+    [
+        (lambda lines: lines[:-1], "its end is missing"),
+        (lambda lines: lines[:2] + lines[3:], "does not match its 4 records"),
+        (lambda lines: lines + lines, "does not match its 5 records"),
+        (lambda lines: lines[1:], "describes no topic"),
+        (lambda lines: [b'{"tautolog-backup": 2}\n'], "a newer Tautolog"),
+    ],
+)
+def test_damaged_backup_creates_no_topic(run, saved, change, words):
+    lines = gzip.decompress(saved.read_bytes()).splitlines(keepends=True)
+    code, text = run("restore", "-", "--topic", "never", stdin=gzip.compress(b"".join(change(lines))))
+    assert code == 64
+    assert words in text
+    assert run("topic", "describe", "never")[0] == 1
+
+
+def test_nothing_is_replaced(run, saved):
+    assert run("backup", saved.parent.name, saved) == (64, f"{saved} exists: delete it or choose another name")
+    assert "already exists" in run("restore", saved)[1]
+    assert command("restore", saved, "--check")[1].endswith("3 partitions, 5 records\n")
+
+
+def test_failed_backup_leaves_no_file(run, saved, tmp_path, monkeypatch):
+    def out_of_range(_admin, places, **_):
+        return dict.fromkeys(places, 50), dict.fromkeys(places, 60)
+
+    monkeypatch.setattr(backup.positions, "bounds", out_of_range)
+    assert "deleted records before they were saved" in run("backup", saved.parent.name, tmp_path / "backup.gz")[1]
+    assert list(tmp_path.iterdir()) == []

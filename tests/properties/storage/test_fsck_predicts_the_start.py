@@ -1,0 +1,172 @@
+"""`tautolog fsck` on damaged directories: it changes nothing, it predicts the real start, and it finds each loss that left a trace."""
+
+import json
+import os
+import shutil
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from support.command import command
+from support.raw_client import produce_request
+from support.whole_broker import WALL_MS, WholeBroker
+from tautolog.core.ports import StorageError
+from tautolog.core.records.record import build
+from tautolog.net.directory import claim
+from tautolog.net.storage import FileStorage
+
+BATCHES = 12
+
+
+def produce(broker, topic, numbers):
+    for number in numbers:
+        records = [(b"k", b"value %03d" % (2 * number + n)) for n in (0, 1)]
+        stamp = {"producer_id": 1, "producer_epoch": 0, "base_sequence": 2 * number}
+        answer = broker.ask(produce_request(topic, bytes(build(records, timestamp=WALL_MS + 400 * number, **stamp))), 9)
+        assert answer.responses[0].partition_responses[0].error_code == 0
+
+
+@pytest.fixture(scope="module")
+def killed(tmp_path_factory):
+    """A directory after kill -9. Each segment has three batches of two records.
+
+    A checkpoint covers all of `closed` and half of `open`. The metadata snapshot does not have `late`.
+    """
+    root = tmp_path_factory.mktemp("killed")
+    os.close(claim(root)[1])
+    with closing(FileStorage(root)) as storage:
+        broker = WholeBroker(storage)
+        for topic, batches in (("closed", BATCHES), ("open", BATCHES // 2)):
+            broker.controller.create_topic(topic, 1, {"segment.ms": "1000", "index.interval.bytes": "1"})
+            produce(broker, topic, range(batches))
+        broker.broker.quorum.log.write_snapshot(broker.broker.snapshot(), broker.broker.metadata.end_offset)
+        broker.settle()
+        broker.broker.stop(broker.now())
+        broker.restart()
+        broker.controller.create_topic("late", 1, {})
+        produce(broker, "late", range(BATCHES))
+        produce(broker, "open", range(BATCHES // 2, BATCHES))
+        (checkpoint,) = root.glob("closed-*/log-checkpoint")
+        storage.replace(str(checkpoint.relative_to(root)), checkpoint.read_bytes())  # an unfinished replacement
+    return root
+
+
+@pytest.fixture
+def root(killed, tmp_path):
+    return shutil.copytree(killed, tmp_path / "data")
+
+
+def contents(root):
+    return {path: path.read_bytes() for path in sorted(root.rglob("*")) if path.is_file()}
+
+
+def damage(path, how, where):
+    data = bytearray(path.read_bytes())
+    at = where % (len(data) or 1)
+    if how == "flip":
+        data[at : at + 1] = bytes(byte ^ 1 << where % 7 for byte in data[at : at + 1])
+    elif how == "zero":
+        data[at : at + 64] = bytes(64)
+    else:
+        del data[at:]
+    path.unlink() if how == "delete" else path.write_bytes(data)
+
+
+def fsck(root):
+    before = contents(root)
+    code, text = command("fsck", root, "--json")
+    (result,) = json.loads(text)
+    assert contents(root) == before
+    assert code == bool(result["findings"])
+    return result
+
+
+def texts(result, *kinds):
+    return [finding["text"] for finding in result["findings"] if finding["kind"] in kinds]
+
+
+DAMAGE = st.tuples(
+    st.sampled_from(["*.log", "*"]),
+    st.integers(0, 99),
+    st.sampled_from(["flip", "zero", "cut", "delete"]),
+    st.integers(0, 4000),
+)
+
+
+@settings(max_examples=settings().max_examples // 4)
+@given(st.lists(DAMAGE, min_size=1, max_size=4))
+@example([("*.log", 0, "flip", 0)])  # a base offset that does not fit into an index
+def test_prediction_equals_the_real_start(killed, damages):
+    with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(os, "fsync", lambda _: None)
+        root = shutil.copytree(killed, Path(folder) / "data")
+        for pattern, number, how, where in damages:
+            files = sorted(root.glob(f"*/{pattern}"))
+            damage(files[number % len(files)], how, where)
+        result = fsck(root)
+        with closing(FileStorage(root)) as storage:
+            if texts(result, "fatal"):
+                with pytest.raises(StorageError) as refusal:
+                    WholeBroker(storage)
+                assert [str(refusal.value)] == texts(result, "fatal")
+            else:
+                compare(result, WholeBroker(storage))
+
+
+def compare(result, broker):
+    logs = {partition.log.folder: partition.log for partition in broker.broker.replicas.partitions.values()}
+    predicted = {one["folder"]: (one["start_offset"], one["end_offset"]) for one in result["partitions"]}
+    assert predicted == {folder: (log.start_offset, log.end_offset) for folder, log in logs.items()}
+    assert set(texts(result, "recovery")) <= set(broker.reports)
+    damaged = {finding["folder"] for finding in result["findings"] if finding["kind"] != "recovery"}
+    for one in result["partitions"]:
+        if one["folder"] not in damaged:
+            log = logs[one["folder"]]
+            found = [(record.offset, record.value) for record in log.records(0)]
+            assert found == [(n, b"value %03d" % n) for n in range(log.start_offset, log.end_offset)]
+            assert len(found) == one["records"]
+
+
+def test_directory_after_kill_9_has_no_damage(killed):
+    assert command("fsck", killed) == (0, f"{killed}: no damage; after a start: 3 partitions, 72 intact records\n")
+
+
+@pytest.mark.parametrize(
+    ("file", "how", "kind", "words"),
+    [
+        ("closed-*/*06.log", "flip", "corrupt", "bytes 95 to 189 are damaged, with offsets 8 to 9"),
+        ("closed-*/*06.log", "delete", "lost", "offsets 6 to 11 are missing"),
+        ("closed-*/*00.log", "delete", "lost", "offsets 0 to 5 were committed"),
+        ("closed-*/*18.log", "cut", "lost", "offsets 20 to 23 were committed"),
+        ("open-*/*12.log", "flip", "lost", "removes 475 bytes from offset 14 on (intact records in them: 8)"),
+        ("open-*/log-checkpoint", "flip", "recovery", "the whole log is scanned"),
+        ("__cluster*/*.log", "flip", "lost", "no client can read them (intact records: 24)"),
+        ("__cluster*/*.checkpoint", "flip", "fatal", "cannot be read"),
+        ("__cluster*/quorum-state", "zero", "fatal", "without its last vote"),
+    ],
+)
+def test_damage_is_named(root, file, how, kind, words):
+    damage(max(root.glob(file)), how, 170)
+    result = fsck(root)
+    assert any(words in text for text in texts(result, kind)), result["findings"]
+    assert words in command("fsck", root)[1]
+
+
+def test_metadata_log_without_its_snapshot_is_fatal(root):
+    for path in (*root.glob("__cluster*/*.checkpoint"), *root.glob("__cluster*/*.log")):
+        path.unlink()
+    assert texts(fsck(root), "fatal") == ["__cluster_metadata-0: neither the log nor a snapshot has offset 0"]
+
+
+def test_directory_of_the_first_version_has_no_damage():
+    assert fsck(Path(__file__).parents[2] / "fixtures" / "first-format")["findings"] == []
+
+
+def test_running_broker_and_empty_folder_are_refused(tmp_path):
+    assert command("fsck", tmp_path) == (64, f"{tmp_path} is not a data directory: it has no meta.properties")
+    with os.fdopen(claim(tmp_path / "1")[1]):
+        assert command("fsck", tmp_path) == (64, f"the data directory {tmp_path / '1'} is in use by another broker")
