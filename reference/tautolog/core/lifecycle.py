@@ -25,6 +25,7 @@ from tautolog.core.messages.broker_registration import (
     Feature,
     Listener,
 )
+from tautolog.core.metadata import data_version
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import METADATA_FOLDER, Answer, Outcome, Ready
 from tautolog.core.ports import StorageError
@@ -65,7 +66,7 @@ class Lifecycle:
         self._cluster_id = cluster_id
         self._directory_id = directory_id
         self._listeners = listeners
-        self._features = features
+        self._features = [*features, Feature(data_version.FEATURE, data_version.FIRST, data_version.CURRENT)]
         self._kept_data = kept_data
         self._incarnation_id = runtime.chance.uuid()
         self._published = False

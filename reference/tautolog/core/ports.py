@@ -35,6 +35,10 @@ class StorageFull(StorageError):  # noqa: N818  # it is a state of the disk
     """The disk is full. The same call may succeed later."""
 
 
+class NewerDataError(StorageError):
+    """A newer program has written data that this one cannot read. The node must stop, because it must not skip the data."""
+
+
 class SyncFailed(Exception):  # noqa: N818  # it is a state of the disk
     """A sync failed. The content of the disk is unknown now, so the node stops and acknowledges no more records.
 

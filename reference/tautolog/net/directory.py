@@ -3,7 +3,8 @@
 The check comes before the first write, so the files of other programs are never changed.
 
 `meta.properties` has the ids of the cluster and the node, as in Apache Kafka. The additional line `written.by=tautolog`
-distinguishes these directories from those of Apache Kafka, which are refused.
+distinguishes these directories from those of Apache Kafka, which are refused. `data.version` is the version of the newest program that
+has used the directory. An older program refuses it.
 """
 
 from __future__ import annotations
@@ -15,8 +16,11 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
+from tautolog.core.metadata import data_version
+
 LOCK = ".lock"
 MARKER = "meta.properties"
+VERSION = "data.version"
 CONFIG = "node.toml"
 PID = "pid"
 LAST_RUN = "last-run"
@@ -59,6 +63,7 @@ def claim(root: Path, node_id: int | None = None, cluster_id: str | None = None)
         )  # if two brokers start at once, only the one with the lock may write it
         if identity is None:
             identity = Identity(cluster_id or fresh_id(), 1 if node_id is None else node_id, os.urandom(16))
+        if (_marker(root / MARKER) or {}).get(VERSION) != str(data_version.CURRENT):
             _write_marker(root, identity)
         (root / PID).write_text(f"{os.getpid()}\n", "ascii")
     except BaseException as error:
@@ -96,6 +101,12 @@ def _identity(root: Path, node_id: int | None, cluster_id: str | None) -> Identi
         raise Refused(f"{root} is not empty and was not written by Tautolog; nothing was changed in it")
     if written is None:
         return None
+    version = written.get(VERSION, str(data_version.FIRST))
+    if not version.isdecimal():
+        raise Refused(f"{root / MARKER} is damaged: {VERSION} is not a number")
+    if int(version) > data_version.CURRENT:
+        known = f"this program reads versions up to {data_version.CURRENT}"
+        raise Refused(f"{root} has data version {version}, but {known}: use a newer Tautolog")
     try:
         directory_id = base64.urlsafe_b64decode(written.get("directory.id", "A" * 22) + "==")
         identity = Identity(written["cluster.id"], int(written["node.id"]), directory_id)
@@ -175,7 +186,7 @@ def _marker(path: Path) -> dict[str, str] | None:
 def _write_marker(root: Path, identity: Identity) -> None:
     """Write the marker. It is durable before any other file, so that a later start recognises the directory."""
     text = f"version=1\nwritten.by=tautolog\ncluster.id={identity.cluster_id}\nnode.id={identity.node_id}\n"
-    text += f"directory.id={_text(identity.directory_id)}\n"
+    text += f"directory.id={_text(identity.directory_id)}\n{VERSION}={data_version.CURRENT}\n"
     _replace(root, MARKER, text)
     sync_folder(root.parent)
 

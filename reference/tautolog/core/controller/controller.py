@@ -23,6 +23,7 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.create_partitions import CreatePartitionsTopic
 from tautolog.core.messages.create_topics import CreatableTopic
+from tautolog.core.metadata.data_version import too_old
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import (
@@ -119,8 +120,14 @@ class Controller:
             return None
         if len(records) > creation.MAX_RECORDS:
             return creation.TOO_MANY_RECORDS
+        values = [encode(record) for record in records]
+        for node_id in too_old(self.image, values):
+            if node_id != self.quorum.node_id:  # the registration of this node may be from before its upgrade
+                text = f"This change needs a newer Tautolog on broker {node_id}: upgrade or unregister it."
+                self.runtime.report("warning", f"metadata not changed: {text}")
+                return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
         try:
-            self.quorum.append([encode(record) for record in records])
+            self.quorum.append(values)
         except TooLarge:
             return creation.TOO_MANY_RECORDS
         except StorageError as error:

@@ -26,6 +26,8 @@ from tautolog.core.metadata.records import (
     decode,
     encode,
 )
+from tautolog.core.ports import NewerDataError
+from tautolog.core.records.errors import RecordsError
 from tautolog.core.timers import Action
 
 
@@ -95,7 +97,7 @@ class Metadata:
         """Apply a batch of committed records."""
         changes = Changes()
         for value in values:
-            record = decode(value)
+            record = _decoded(value)
             changes.note(record, self.image)
             self.image.apply(record)
         self._reached(end_offset, changes)
@@ -104,7 +106,7 @@ class Metadata:
         """Start again from a snapshot."""
         before, self.image = self.image, Image()
         for value in values:
-            self.image.apply(decode(value))
+            self.image.apply(_decoded(value))
         gone = [topic for topic in before.topics.values() if topic.topic_id not in self.image.by_id]
         self._reached(end_offset, _everything(self.image, gone))
 
@@ -122,6 +124,14 @@ class Metadata:
     def _tell(self, changes: Changes) -> None:
         for subscriber in self._subscribers:
             subscriber(changes)
+
+
+def _decoded(value: bytes) -> MetadataRecord:
+    """Decode a committed record. The node cannot continue without it, so an unknown record raises `NewerDataError`."""
+    try:
+        return decode(value)
+    except RecordsError as error:
+        raise NewerDataError(f"{error}: use a newer Tautolog") from error
 
 
 def _everything(image: Image, deleted: list[Topic]) -> Changes:

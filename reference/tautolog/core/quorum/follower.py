@@ -24,7 +24,7 @@ from tautolog.core.messages.fetch_snapshot import (
     FetchSnapshotResponse,
 )
 from tautolog.core.node import Durable, Failure, FailureKind, Outcome
-from tautolog.core.ports import StorageError
+from tautolog.core.ports import NewerDataError, StorageError
 from tautolog.core.protections import Protection
 from tautolog.core.quorum.member import TOPIC, TOPIC_ID, Member
 from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
@@ -164,6 +164,8 @@ class Follower:
         self._expect()
         try:
             again = self._take(data)
+        except NewerDataError:
+            raise
         except (StorageError, RecordsError) as error:
             self._runtime.report("error", f"fetched metadata cannot be appended: {error}")
             self._runtime.after(self._member.timing.request_timeout_ms, self._retry)

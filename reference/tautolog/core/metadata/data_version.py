@@ -1,0 +1,35 @@
+"""The version of the data that this program writes: its files and its metadata records.
+
+A program reads all earlier versions. Increase `CURRENT` in a release that writes something that the release before it cannot read.
+Each broker names its version in its registration, so the controller writes no record that a broker of the cluster cannot read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from tautolog.core.metadata.image import Image
+
+FIRST: Final = 1
+"""The version of a directory or a broker that names none."""
+CURRENT: Final = 2
+FEATURE: Final = "tautolog.data.version"
+
+_SINCE: Final = dict.fromkeys(
+    [(0, 3), (1, 0), (2, 0), (3, 2), (4, 0), (5, 2), (9, 0), (12, 0), (14, 0), (15, 0), (17, 2)], FIRST
+)
+"""Type and version of a metadata record -> the first data version with it. All other records need `CURRENT`.
+
+Add those records here before you increase `CURRENT`.
+"""
+
+
+def too_old(image: Image, values: Sequence[bytes]) -> list[int]:
+    """Return the registered brokers that cannot read these encoded records. A stopped broker counts, because it may return."""
+    needed = max(_SINCE.get((value[1], value[2]), CURRENT) for value in values)
+    return [
+        node_id
+        for node_id, broker in image.brokers.items()
+        if next((known.max_supported_version for known in broker.features if known.name == FEATURE), FIRST) < needed
+    ]

@@ -1,0 +1,74 @@
+"""Data directories and brokers name their data version, so that no program gets data that it cannot read."""
+
+import os
+
+import pytest
+
+from support.cluster_world import ClusterWorld
+from support.command import command
+from support.whole_broker import WholeBroker
+from tautolog.core.errors import ErrorCode
+from tautolog.core.metadata import data_version
+from tautolog.core.metadata.records import ProducerIdsRecord, RegisterBrokerRecord
+from tautolog.core.ports import StorageError
+from tautolog.net.directory import Refused, claim
+
+
+def start(root):
+    identity, lock = claim(root)
+    os.close(lock)
+    return identity
+
+
+def test_newer_directory_is_refused_and_not_changed(tmp_path, monkeypatch):
+    start(tmp_path)
+    with monkeypatch.context() as newer:
+        newer.setattr(data_version, "CURRENT", 99)
+        start(tmp_path)
+    before = {path: path.read_bytes() for path in tmp_path.iterdir()}
+    with pytest.raises(Refused, match=r"has data version 99, .*: use a newer Tautolog$") as refusal:
+        start(tmp_path)
+    assert command("fsck", tmp_path) == (64, str(refusal.value))
+    assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
+
+
+def test_directory_without_a_version_gets_one_and_keeps_its_ids(tmp_path):
+    identity, marker = start(tmp_path), tmp_path / "meta.properties"
+    text, line = marker.read_text(), f"data.version={data_version.CURRENT}\n"
+    assert line in text
+    marker.write_text(text.replace(line, ""))
+    assert (start(tmp_path), marker.read_text()) == (identity, text)
+    marker.write_text(text.replace(line, "data.version=x\n"))
+    with pytest.raises(Refused, match="is damaged"):
+        start(tmp_path)
+
+
+def test_new_record_is_refused_until_all_brokers_can_read_it(monkeypatch):
+    monkeypatch.delitem(data_version._SINCE, (15, 0))
+    new = [ProducerIdsRecord(1, 0, 1000)]
+    controller = WholeBroker().controller
+    old = RegisterBrokerRecord(2, bytes(16), 50, [], [], None)
+    assert controller.write([old]) is None
+    assert controller.write(new) == (
+        ErrorCode.UNSUPPORTED_VERSION,
+        "This change needs a newer Tautolog on broker 2: upgrade or unregister it.",
+    )
+    assert controller.create_topic("orders", 1, {}).name == "orders"
+    assert controller.write([old._replace(features=controller.state.brokers[1].features)]) is None
+    assert controller.write(new) is None
+
+
+def test_unknown_metadata_record_stops_the_node_with_one_sentence():
+    world = WholeBroker()
+    world.broker.quorum.append([bytes([1, 99, 0])])
+    with pytest.raises(StorageError, match=r"type 99 .* a newer Tautolog"):
+        world.restart()
+
+
+def test_follower_does_not_skip_an_unknown_metadata_record(monkeypatch):
+    world = ClusterWorld(1).start()
+    (newer,) = [process.broker for process in world.processes.values() if process.broker.quorum.leader]
+    monkeypatch.setattr(newer, "commit", lambda *_: None)
+    newer.quorum.append([bytes([1, 99, 0])])
+    with pytest.raises(StorageError, match="a newer Tautolog"):
+        world.run(5000)
