@@ -91,7 +91,7 @@ class Ours:
 
 
 class Kafka:
-    """Apache Kafka 4.3.0. Each node is both a broker and a controller."""
+    """Apache Kafka 4.4.0. Each node is both a broker and a controller."""
 
     name = "Apache Kafka"
 

@@ -1,6 +1,6 @@
 """The same conversation with Apache Kafka and with Tautolog must give the same notes.
 
-The tests use a live Apache Kafka 4.3.0 if Java and Maven are installed. Otherwise they use its recorded answers.
+The tests use a live Apache Kafka 4.4.0 if Java and Maven are installed. Otherwise they use its recorded answers.
 """
 
 from __future__ import annotations

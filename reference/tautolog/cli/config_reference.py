@@ -1,6 +1,6 @@
 """Writes `docs/reference/configs.md`: run `python -m tautolog.cli.config_reference`.
 
-The page lists every config of Apache Kafka 4.3.0 and says whether it has an effect in Tautolog. A config of brokers or groups has an
+The page lists every config of Apache Kafka 4.4.0 and says whether it has an effect in Tautolog. A config of brokers or groups has an
 effect if the code reads it by name. A topic config has an effect if the log has a field for it, or if the controller reads it by name. A test
 fails while the page is out of date.
 """
@@ -22,7 +22,7 @@ PAGE = Path(__file__).parents[3] / "docs" / "reference" / "configs.md"
 _HEAD = """\
 # Configuration reference
 
-Tautolog accepts every config of Apache Kafka 4.3.0, with Kafka's name and Kafka's default.
+Tautolog accepts every config of Apache Kafka 4.4.0, with Kafka's name and Kafka's default.
 [Kafka's documentation](https://kafka.apache.org/documentation/#configuration) explains each of them. The last column says what
 a config does in Tautolog:
 

@@ -15,12 +15,13 @@ from tautolog.core.channel import BrokerChannel, ControllerChannel, Local
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.brokers import Brokers
-from tautolog.core.controller.controller import FEATURES, Controller
+from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
 from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.broker_registration import Feature, Listener
+from tautolog.core.metadata import features
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.listed import Listed
 from tautolog.core.metadata.publisher import Changes, Metadata
@@ -102,7 +103,7 @@ class Services(Runtime):
             cluster_id=cluster_id,
             directory_id=directory_id,
             listeners=[Listener(CLIENTS, *endpoint, 0), Listener(CONTROLLERS, *self.node_endpoint, 0)],
-            features=[Feature(name, level, level) for name, level in FEATURES.items()],
+            features=[Feature(name, *levels) for name, levels in features.SUPPORTED.items()],
             kept_data=kept_data,
         )
         self.replicas = Replicas(self, self.metadata, config, self.channel, node_id=node_id)

@@ -1,4 +1,4 @@
-"""The schema file of each API key of Apache Kafka 4.3.0.
+"""The schema file of each API key of Apache Kafka 4.4.0.
 
 This is a table and not a search, so that the first request of a key parses one schema file and not all of them.
 """
@@ -97,5 +97,7 @@ NAMES: Final[dict[int, str]] = {
     90: "describe_share_group_offsets",
     91: "alter_share_group_offsets",
     92: "delete_share_group_offsets",
+    93: "streams_group_topology_description_update",
+    94: "unregister_controller",
 }
 """API key -> name of the schema file, and of the module in `tautolog.core.messages`."""

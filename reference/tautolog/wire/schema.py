@@ -14,7 +14,7 @@ its fields, in the order of the encoding:
 
 A field is `name type versions`, then in any order `nullable VERSIONS`, `tag N [VERSIONS]` and last `= DEFAULT`. A type is a
 primitive, a structure (its fields indented below it, or given once by a `struct` block), or an array of either. `#`
-starts a comment. Field order, versions and defaults are those of Apache Kafka 4.3.0.
+starts a comment. Field order, versions and defaults are those of Apache Kafka 4.4.0.
 """
 
 from __future__ import annotations

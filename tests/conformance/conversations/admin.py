@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from conformance.conversations import consumer_groups
 from conformance.talk import Talk, conversation
+from tautolog.core.messages.api_versions import ApiVersionsRequest
 from tautolog.core.messages.create_partitions import (
     CreatePartitionsAssignment,
     CreatePartitionsRequest,
@@ -19,6 +21,7 @@ from tautolog.core.messages.create_topics import (
 from tautolog.core.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.core.messages.unregister_controller import UnregisterControllerRequest
 from tautolog.core.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
 
 
@@ -172,10 +175,36 @@ def partitions_created(talk: Talk) -> None:
 @conversation
 def features_updated(talk: Talk) -> None:
     """The current level is accepted. One level that is refused stops the whole request."""
-    current = {"eligible.leader.replicas.version": 1, "metadata.version": 30}
+    current = {"eligible.leader.replicas.version": 1, "metadata.version": 33}
     lower = {"eligible.leader.replicas.version": 0}
     for version in range(3):
         for levels in (current, lower, {"metadata.version": 99}, current | {"nonsense": 1}, {}):
             updates = [FeatureUpdateKey(name, level) for name, level in levels.items()]
             for only_validated in (False, True)[: version + 1]:
                 talk.ask(UpdateFeaturesRequest(30000, updates, only_validated), version)
+
+
+@conversation
+def feature_switched_off(talk: Talk) -> None:
+    """Members of KIP-848 cannot join while `group.version` is 0. The type of an update must fit its direction."""
+    name, group, upgrade, downgrade = "group.version", consumer_groups.group(talk), 1, 2
+
+    def levels() -> list[int]:
+        answer = talk.quietly(ApiVersionsRequest("talk", "1.0"), 4)
+        return [feature.max_version_level for feature in answer.finalized_features if feature.name == name]
+
+    for level, kinds, wanted in ((0, (9, upgrade, downgrade), []), (1, (downgrade, upgrade), [1])):
+        for only_validated in (True, False):
+            talk.note("levels", levels())
+            for kind in kinds:
+                talk.ask(UpdateFeaturesRequest(30000, [FeatureUpdateKey(name, level, False, kind)], only_validated), 2)
+        talk.until(levels, wanted.__eq__)
+        body = consumer_groups.request(talk, group, consumer_groups.A, 1)
+        talk.note("heartbeat", talk.quietly(body, 1).error_code)
+
+
+@conversation
+def controller_unregistered(talk: Talk) -> None:
+    """The active controller and an unknown one cannot be unregistered."""
+    for node_id in (1, 7):
+        talk.ask(UnregisterControllerRequest(node_id), 0)

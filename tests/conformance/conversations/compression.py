@@ -38,3 +38,13 @@ def compressed_records_are_read(talk: Talk) -> None:
     for timestamp in (1000, 1001, 2000, 3000, 3001, -3):
         one = ListOffsetsPartition(0, -1, timestamp)
         talk.ask(ListOffsetsRequest(-1, 0, [ListOffsetsTopic(topic, [one])]), 7)
+
+
+@conversation
+def decompressed_records_limited(talk: Talk) -> None:
+    """`max.decompressed.message.bytes` limits each record of a compressed batch."""
+    topic = talk.topic(max_decompressed_message_bytes="50")
+    for size in (44, 45):
+        values = (b"a" * 40, b"b" * size)
+        produce(talk, topic, batch(*values))
+        produce(talk, topic, batch(*values, attributes=1, body=gzip.compress(batch(*values)[61:], mtime=0)))

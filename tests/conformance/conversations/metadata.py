@@ -33,7 +33,7 @@ def ask(talk: Talk, *names: str, version: int = 9, create: bool = False) -> None
 def versions_served(talk: Talk) -> None:
     """The version ranges of the APIs that Tautolog supports."""
     served = {handler.key for handler in api.handlers().values()}
-    for version in range(5):
+    for version in range(6):
         answer = talk.quietly(ApiVersionsRequest("talk", "1.0"), version)
         ours = sorted((k.api_key, k.min_version, k.max_version) for k in answer.api_keys if k.api_key in served)
         talk.note(f"v{version}", [answer.error_code, *[list(row) for row in ours]])
@@ -51,6 +51,16 @@ def versions_refused(talk: Talk) -> None:
     count = struct.unpack(">i", body[6:10])[0]
     rows = [struct.unpack(">hhh", body[10 + 6 * i : 16 + 6 * i]) for i in range(count)]
     talk.note("unknown version", [body[:6].hex(), [list(row) for row in rows if row[0] == 18]])
+
+
+@conversation
+def versions_of_the_expected_node(talk: Talk) -> None:
+    """A client names the cluster and the node that it expects (KIP-1242). The right node answers with the features."""
+    cluster = talk.quietly(DescribeClusterRequest(), 0).cluster_id
+    for expected in ((cluster, 1), (cluster, 2), ("other", 1), (cluster, -1), (None, 1)):
+        answer = talk.quietly(ApiVersionsRequest("talk", "1.0", *expected), 5)
+        levels = sorted([feature.name, feature.max_version_level] for feature in answer.finalized_features)
+        talk.note("answer", [answer.error_code, bool(answer.api_keys), levels])
 
 
 @conversation

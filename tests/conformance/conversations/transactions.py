@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from conformance.batches import batch
+from conformance.conversations import consumer_groups
 from conformance.talk import Talk, conversation
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
@@ -116,7 +117,7 @@ class Producer:
             generation,
             member,
             None,
-            [TxnOffsetCommitRequestTopic(topic, [part])],
+            [TxnOffsetCommitRequestTopic(topic, self.talk.ids.get(topic, b"?" * 16), [part])],
         )
         return settled(self.talk, body, version)
 
@@ -295,6 +296,22 @@ def txn_offsets(talk: Talk) -> None:
     producer.offsets(group, topic, 40, generation=7, member="nobody")
     producer.offsets(group, topic, 40, 5, generation=7, member="nobody")
     producer.offsets(talk.group("other"), topic, 40, generation=7, member="nobody")
+
+
+@conversation
+def txn_offsets_by_topic_id(talk: Talk) -> None:
+    """Version 6 of TxnOffsetCommit: an unknown id, an unknown group, a wrong member epoch."""
+    topic, group = talk.topic(), consumer_groups.group(talk)
+    producer, member = Producer(talk), consumer_groups.A
+    producer.offsets(group, topic, 1, 6, generation=7, member=member)
+    epoch = consumer_groups.join(talk, group, member, topic).member_epoch
+    producer.offsets(group, topic, 2, 6, generation=epoch, member=member)
+    producer.offsets(group, "nowhere", 3, 6, generation=epoch, member=member)
+    for version in (5, 6):
+        producer.offsets(group, topic, 4, version, generation=epoch + 1, member=member)
+    producer.end(commit=True, version=5)
+    producer.wait_until_complete()
+    fetch_offsets(talk, group)
 
 
 @conversation

@@ -20,6 +20,12 @@ from kio.schema.errors import ErrorCode
 from kio.serial import entity_reader, entity_writer
 
 ROUNDS = 6
+NEWER = {18: 5, 28: 6, 42: 3, 88: 1, 89: 1, 93: 0, 94: 0}
+"""The versions of Kafka 4.4 that kio does not have. The conformance tests send them to Apache Kafka."""
+RENAMED = {
+    "generation_id": "generation_id_or_member_epoch",
+    "acceptable_recovery_lag": "acceptable_recovery_lag_legacy",
+}
 ERROR_CODES = sorted(code.value for code in ErrorCode)
 
 
@@ -34,7 +40,7 @@ class Vetoes:
         version = theirs.__version__
         present = [field for field in mine if version in field.versions]
         for field, other in zip(present, fields(theirs), strict=True):
-            assert field.name in {other.name, other.name + "_ms", other.name.rstrip("_")}
+            assert field.name in {other.name, other.name + "_ms", other.name.rstrip("_"), RENAMED.get(other.name)}
             self.kinds[field] = other.metadata.get("kafka_type"), "None" in str(other.type)
             if field.is_struct:
                 self.walk(field.fields, inner_class(other.type))
@@ -92,12 +98,12 @@ def assert_same(mine: Message, theirs, field_list):
             assert ours == plain(found, other), field.name
 
 
-@pytest.mark.parametrize("name", apis.NAMES.values())
+@pytest.mark.parametrize("name", [name for key, name in apis.NAMES.items() if NEWER.get(key) != 0])
 def test_bytes_and_values_equal_those_of_kio(name):
     random = Random(name)
     key = schema.load(name).key
     versions = schema.load(name).request.versions
-    for version in range(versions.first, versions.last + 1):
+    for version in range(versions.first, NEWER.get(key, versions.last + 1)):
         for kind, load, ours in (
             ("request", load_request_schema, codec.request_codec),
             ("response", load_response_schema, codec.response_codec),

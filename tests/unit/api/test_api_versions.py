@@ -1,4 +1,4 @@
-"""The broker advertises the versions that it serves. They are those of Kafka 4.3.0 and lie within Kafka's schemas."""
+"""The broker advertises the versions that it serves. They are those of Kafka 4.4.0 and lie within Kafka's schemas."""
 
 import pytest
 
@@ -24,7 +24,7 @@ KAFKA = {
     "sync_group": (0, 5),
     "describe_groups": (0, 6),
     "list_groups": (0, 5),
-    "api_versions": (0, 4),
+    "api_versions": (0, 5),
     "create_topics": (2, 7),
     "delete_topics": (1, 6),
     "delete_records": (0, 2),
@@ -35,7 +35,7 @@ KAFKA = {
     "alter_replica_log_dirs": (1, 2),
     "describe_log_dirs": (1, 5),
     "create_partitions": (0, 3),
-    "delete_groups": (0, 2),
+    "delete_groups": (0, 3),
     "incremental_alter_configs": (0, 1),
     "offset_delete": (0, 0),
     "describe_cluster": (0, 2),
@@ -46,7 +46,7 @@ KAFKA = {
     "add_offsets_to_txn": (0, 4),
     "end_txn": (0, 5),
     "write_txn_markers": (1, 2),
-    "txn_offset_commit": (0, 5),
+    "txn_offset_commit": (0, 6),
     "describe_transactions": (0, 0),
     "list_transactions": (0, 2),
     "consumer_group_heartbeat": (0, 1),
@@ -58,6 +58,7 @@ KAFKA = {
     "list_partition_reassignments": (0, 0),
     "describe_quorum": (0, 2),
     "unregister_broker": (0, 0),
+    "unregister_controller": (0, 0),
     "add_raft_voter": (0, 1),
     "remove_raft_voter": (0, 0),
     "update_features": (0, 2),
@@ -74,7 +75,7 @@ KAFKA = {
     "delete_share_group_state": (0, 0),
     "read_share_group_state_summary": (0, 1),
 }
-"""The versions that a single broker of Apache Kafka 4.3.0 advertises to clients, for the API keys served here."""
+"""The versions that a single broker of Apache Kafka 4.4.0 advertises to clients, for the API keys served here."""
 
 
 @pytest.fixture
@@ -98,7 +99,7 @@ def test_each_api_is_served_by_exactly_one_module():
     assert list(api.handlers()) == sorted(api.handlers())
 
 
-@pytest.mark.parametrize("version", range(5))
+@pytest.mark.parametrize("version", range(6))
 def test_answer_lists_the_versions_of_all_handlers(world, version):
     answer = world.ask(ApiVersionsRequest("tests", "1.0"), version)
     assert answer.error_code == 0
@@ -106,22 +107,24 @@ def test_answer_lists_the_versions_of_all_handlers(world, version):
     assert listed == {handler.key: (handler.lowest, handler.last) for handler in api.handlers().values()}
 
 
-def test_unsupported_features_are_not_listed(world):
+def test_new_cluster_has_the_highest_level_of_each_feature(world):
     for version in (0, 2):
         assert world.ask(ApiVersionsRequest(), version).finalized_features_epoch == -1
     answer = world.ask(ApiVersionsRequest("a", "1"), 4)
-    supported = {f.name: (f.min_version, f.max_version) for f in answer.supported_features}
+    supported = {f.name: (f.max_version, f.max_version) for f in answer.supported_features}
     finalized = {f.name: (f.min_version_level, f.max_version_level) for f in answer.finalized_features}
     assert supported == finalized
     assert finalized == {
-        "metadata.version": (30, 30),
+        "metadata.version": (33, 33),
         "eligible.leader.replicas.version": (1, 1),
         "group.version": (1, 1),
-        "share.version": (1, 1),
+        "share.version": (2, 2),
+        "streams.version": (1, 1),
         "transaction.version": (2, 2),
     }
     assert answer.finalized_features_epoch == world.broker.metadata.end_offset - 1 >= 0
-    assert "streams.version" not in finalized
+    old = world.ask(ApiVersionsRequest("a", "1"), 3)
+    assert min(f.min_version for f in old.supported_features) == 1, "old clients cannot read level 0"
 
 
 @pytest.mark.parametrize(("name", "version"), [("a", "1"), ("A9", "1.2-x"), ("a.b-c", "0"), ("a" * 300, "1")])
@@ -138,7 +141,7 @@ def test_invalid_client_software_names_are_refused(world, name, version):
     assert (answer.error_code, answer.api_keys) == (42, [])
 
 
-@pytest.mark.parametrize("version", [-1, 5, 99, 32767])
+@pytest.mark.parametrize("version", [-1, 6, 99, 32767])
 @pytest.mark.parametrize("body", [None, ApiVersionsRequest("a", "1")])
 def test_unknown_api_versions_version_gets_the_supported_versions(world, version, body):
     world.broker.receive(world.now(), PEER, Request(18, version, None, body, "token"))

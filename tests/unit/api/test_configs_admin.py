@@ -57,7 +57,7 @@ def listed(world, *kinds, version=1):
 
 
 @pytest.mark.parametrize(
-    ("kind", "name", "count"), [(TOPIC, "t", 33), (BROKER, "1", 340), (GROUP, "g", 17), (METRICS, "m", 3)]
+    ("kind", "name", "count"), [(TOPIC, "t", 37), (BROKER, "1", 350), (GROUP, "g", 21), (METRICS, "m", 3)]
 )
 def test_describe_lists_all_configs(world, kind, name, count):
     result = describe(world, kind, name)
@@ -105,7 +105,7 @@ def test_describe_ignores_unknown_keys(world):
 def test_static_broker_configs_are_read_only(world):
     flags = {c.name: c.read_only for c in describe(world, BROKER, "1").configs}
     assert (flags["num.partitions"], flags["log.segment.bytes"], flags["listeners"]) == (True, False, False)
-    assert sum(flags.values()) == 241
+    assert sum(flags.values()) == 246
 
 
 def test_secret_values_are_hidden():
@@ -147,7 +147,7 @@ def test_describe_answers_each_resource_of_a_request(world):
         DescribeConfigsResource(*one) for one in ((TOPIC, "t", None), (TOPIC, "t", None), (TOPIC, "nope", None))
     ]
     results = world.ask(DescribeConfigsRequest(resources), 4).results
-    assert [(r.error_code, len(r.configs)) for r in results] == [(0, 33), (0, 33), (3, 0)]
+    assert [(r.error_code, len(r.configs)) for r in results] == [(0, 37), (0, 37), (3, 0)]
 
 
 def test_unknown_resource_type_fails_the_whole_request(world):

@@ -17,6 +17,7 @@ PAIRS = [
     pair
     for pair in read()
     if pair.key in KEYS and pair.response and "controller" not in pair.note and not ELSEWHERE & set(pair.errors or ())
+    if (pair.key, pair.version) != (18, 5)  # recorded with Kafka 4.3, which refused this version
     # copies on three brokers
     if pair.key != CREATE
     or all(t.replication_factor <= 1 for t in codec.decode_request(bytearray(pair.request))[4].topics)

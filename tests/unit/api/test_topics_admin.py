@@ -62,7 +62,7 @@ def test_create_topic_in_every_version(world, version):
     assert topic.topic_id == (made.topic_id if version >= 7 else NONE)
     if version >= 5:
         configs = {c.name: (c.value, c.config_source, c.read_only, c.is_sensitive) for c in topic.configs}
-        assert (topic.num_partitions, topic.replication_factor, len(configs)) == (3, 1, 33)
+        assert (topic.num_partitions, topic.replication_factor, len(configs)) == (3, 1, 37)
         assert list(configs) == sorted(configs)
         assert configs["retention.ms"] == ("5", 1, False, False)
         assert configs["segment.bytes"] == ("1073741824", 5, False, False)
@@ -81,7 +81,7 @@ def test_new_topic_shows_the_source_of_each_config():
 
 def test_internal_config_is_listed_only_if_set(world):
     (topic,) = create(world, Topic("orders", 1, 1, [], [Config("internal.segment.bytes", "2000")]))
-    assert len(topic.configs) == 34
+    assert len(topic.configs) == 38
 
 
 @pytest.mark.parametrize(

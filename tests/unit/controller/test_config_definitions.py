@@ -17,7 +17,7 @@ def test_every_default_is_valid_and_shown_unchanged(definition):
 
 
 def test_every_config_of_kafka_exists():
-    assert [sum(not d.internal for d in table().values()) for table in TABLES] == [340, 33, 17, 3]
+    assert [sum(not d.internal for d in table().values()) for table in TABLES] == [350, 37, 21, 3]
 
 
 def test_topic_defaults_equal_broker_defaults():

@@ -273,7 +273,7 @@ def test_last_commit_in_the_log_is_valid_whatever_the_order_of_the_markers(world
     world.controller.ensure(OFFSETS_TOPIC)
     init(world)
     part = TxnOffsetCommitRequestPartition(0, 100)
-    topics = [TxnOffsetCommitRequestTopic("orders", [part])]
+    topics = [TxnOffsetCommitRequestTopic("orders", partitions=[part])]
     answer = world.ask(TxnOffsetCommitRequest(NAME, "g", 0, 0, topics=topics), 5)
     assert answer.topics[0].partitions[0].error_code == 0
     plain = [OffsetCommitRequestTopic("orders", partitions=[OffsetCommitRequestPartition(0, 200)])]

@@ -78,7 +78,7 @@ class TestHeaders:
         assert joined(codec.encode_response(16, 3, 7, ListGroupsResponse(error_code=5)))[8:] == b"\0\0\0\0\0\0\5\1\0"
         assert codec.decode_response(18, 3, joined(codec.encode_response(18, 3, 7, answer))[4:]) == (7, answer)
 
-    @pytest.mark.parametrize("version", [5, 99, -1])
+    @pytest.mark.parametrize("version", [6, 99, -1])
     def test_unknown_api_versions_version_is_decoded_without_body(self, version):
         frame = header(18, version, tags=b"\x00") + b"whatever comes then"
         assert codec.decode_request(frame) == (18, version, 7, "c", None)

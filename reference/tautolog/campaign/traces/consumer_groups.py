@@ -212,7 +212,7 @@ class _Writer:
         while epoch < after.epoch:
             epoch += 1
             yield _action("change_subscription", new=epoch - FIRST_EPOCH)
-        if after.assignment_epoch != before.assignment_epoch:
+        if after.assignment_epoch != before.assignment_epoch and after.assignments:  # an empty group has no target
             rows = [
                 [self._member(name), self._partition(partition)]
                 for name, target in after.targets.items()

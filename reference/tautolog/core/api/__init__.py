@@ -89,6 +89,7 @@ CONTROLLER = (
     "list_partition_reassignments",
     "describe_quorum",
     "unregister_broker",
+    "unregister_controller",
     "add_raft_voter",
     "remove_raft_voter",
     "update_features",

@@ -1,8 +1,8 @@
-"""ApiVersions, versions 0-4: list the supported requests and their versions.
+"""ApiVersions, versions 0-5: list the supported requests and their versions.
 
 If the version of the request itself is unknown, the answer has version 0, the error UNSUPPORTED_VERSION and the supported range (KIP-511).
-From version 3 the answer also has the features of the cluster (KIP-584). It leaves out the group and transaction protocols that are not
-supported, so clients do not use them.
+From version 3 the answer also has the features of the cluster (KIP-584). From version 5 the client can name the cluster and the node that it
+expects. Another node answers REBOOTSTRAP_REQUIRED (KIP-1242).
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ import re
 from typing import Final
 
 from tautolog.core import api
-from tautolog.core.controller.controller import FEATURES
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.api_versions import (
     ApiVersion,
@@ -20,12 +19,14 @@ from tautolog.core.messages.api_versions import (
     FinalizedFeatureKey,
     SupportedFeatureKey,
 )
+from tautolog.core.metadata import features
 from tautolog.core.node import CONTROLLERS, Peer, Request
 from tautolog.core.services import Services
 
 KEY = 18
-VERSIONS = (0, 4)
+VERSIONS = (0, 5)
 
+_READS_LEVEL_0: Final = 4
 _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?")
 
 
@@ -37,13 +38,21 @@ def handle(broker: Services, peer: Peer, request: Request) -> ApiVersionsRespons
         return ApiVersionsResponse(ErrorCode.UNSUPPORTED_VERSION, [ApiVersion(KEY, *VERSIONS)])
     if version >= 3 and not all(map(_SOFTWARE.fullmatch, (body.client_software_name, body.client_software_version))):
         return ApiVersionsResponse(ErrorCode.INVALID_REQUEST)
+    if (body.cluster_id is None) != (body.node_id == -1):
+        return ApiVersionsResponse(ErrorCode.INVALID_REQUEST)
+    if body.cluster_id is not None and (body.cluster_id, body.node_id) != (broker.cluster_id, broker.node_id):
+        return ApiVersionsResponse(ErrorCode.REBOOTSTRAP_REQUIRED)
     for_nodes = peer.listener == CONTROLLERS
     keys = [ApiVersion(served.key, served.lowest, served.last) for served in api.handlers(for_nodes=for_nodes).values()]
     if for_nodes:
         keys.append(ApiVersion(api.ENVELOPE, 0, 0))
     answer = ApiVersionsResponse(ErrorCode.NONE, keys)
     if version >= 3:
-        answer.supported_features = [SupportedFeatureKey(name, level, level) for name, level in FEATURES.items()]
+        answer.supported_features = [
+            SupportedFeatureKey(name, lowest, highest)
+            for name, (lowest, highest) in features.SUPPORTED.items()
+            if lowest or version >= _READS_LEVEL_0
+        ]
         answer.finalized_features = [
             FinalizedFeatureKey(name, level, level) for name, level in broker.image.features.items()
         ]

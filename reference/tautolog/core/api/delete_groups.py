@@ -1,6 +1,7 @@
-"""DeleteGroups, versions 0-2: delete groups without members, and their committed offsets (KIP-229).
+"""DeleteGroups, versions 0-3: delete groups without members, and their committed offsets (KIP-229).
 
-For a share group, the share coordinator deletes its start offsets first.
+For a share group, the share coordinator deletes its start offsets first. Version 3 has a field for an error message. Kafka fills
+it if a plugin fails. Tautolog has no plugins.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
 KEY = 42
-VERSIONS = (0, 2)
+VERSIONS = (0, 3)
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

@@ -1,6 +1,6 @@
 """DescribeConfigs, versions 1-4: show the configs of topics, brokers, groups, client metrics subscriptions and loggers.
 
-The answer has all configs of Kafka 4.3, with their source. The values of passwords are not shown. `docs/reference/configs.md` says which configs
+The answer has all configs of Kafka 4.4, with their source. The values of passwords are not shown. `docs/reference/configs.md` says which configs
 have an effect.
 """
 
@@ -138,6 +138,8 @@ def _group(broker: Services, name: str) -> Iterable[_Result]:
     overrides = config_changes.set_on(broker.image, Resource.GROUP, name)
     entries = []
     for d in definitions.group().values():
+        if d.internal and d.name not in overrides:
+            continue
         inherited, _ = effective.inherited(broker.config, d)
         behind = effective.broker_synonyms(broker.config, d.synonyms[0]) if d.synonyms else []
         if d.name in overrides:

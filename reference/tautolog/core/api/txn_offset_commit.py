@@ -1,7 +1,8 @@
-"""TxnOffsetCommit, versions 0-5: commit offsets of a consumer group as part of a transaction.
+"""TxnOffsetCommit, versions 0-6: commit offsets of a consumer group as part of a transaction.
 
 They become the committed offsets of the group when the transaction is committed. From version 5 no AddOffsetsToTxn is necessary before
 (KIP-890). From version 3 the request names the member and its generation, so a removed member cannot commit (KIP-447).
+Version 6 names topics by id, and has the same errors as OffsetCommit (KIP-1319).
 """
 
 from __future__ import annotations
@@ -11,24 +12,27 @@ from typing import Final, cast
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.group import CommittedOffset
-from tautolog.core.groups.offsets import OF_TRANSACTION
+from tautolog.core.groups.offsets import OF_TRANSACTION, SENDS_EPOCHS
 from tautolog.core.groups.records import too_long
 from tautolog.core.messages.txn_offset_commit import (
     TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
     TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 )
+from tautolog.core.metadata.image import Topic
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.transactions.transaction import Place
 from tautolog.core.transactions.verification import Errors, Question
 
 KEY = 28
-VERSIONS = (0, 5)
+VERSIONS = (0, 6)
 
 _ABORTABLE_SINCE: Final = 4
 _ADDS_SINCE: Final = 5
+_IDS_SINCE: Final = 6
 _ANY_GENERATION: Final = -1
 
 
@@ -38,19 +42,21 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:
     error = ErrorCode.INVALID_GROUP_ID if too_long(body.group_id) else broker.groups.journal.check(body.group_id)
     partition = None if error else broker.groups.journal.partition(body.group_id)
     if partition is None:
-        broker.reply(request.token, _answer(broker, body, error))
+        broker.reply(request.token, _answer(broker, request, error))
         return
     known = partition.log.producers.producers.get(body.producer_id)
     if known is not None and body.producer_epoch < known.epoch:
-        broker.reply(request.token, _answer(broker, body, ErrorCode.INVALID_PRODUCER_EPOCH))
+        broker.reply(request.token, _answer(broker, request, ErrorCode.INVALID_PRODUCER_EPOCH))
         return
     if broker.verification.waits(body.producer_id, partial(handle, broker, peer, request)):
         return
     place = partition.topic, partition.index
 
     def verified(errors: Errors) -> None:
-        error = _for_client(errors[place], request.version) if place in errors else _refusal(broker, body)
-        answer = _answer(broker, body, error)
+        error = (
+            _for_client(errors[place], request.version) if place in errors else _refusal(broker, body, request.version)
+        )
+        answer = _answer(broker, request, error)
         broker.groups.journal.reply([body.group_id], request.token, answer)
 
     if partition.log.producers.in_transaction(body.producer_id, body.producer_epoch):
@@ -61,43 +67,50 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:
         broker.verification.ask(question, verified)
 
 
-def _refusal(broker: Services, body: TxnOffsetCommitRequest) -> ErrorCode:
+def _find(broker: Services, topic: TxnOffsetCommitRequestTopic) -> Topic | None:
+    return broker.image.topics.get(topic.name) or broker.image.by_id.get(topic.topic_id)
+
+
+def _refusal(broker: Services, body: TxnOffsetCommitRequest, version: int) -> ErrorCode:
     """Return whether this member may commit. Old clients do not name the member."""
-    if body.generation_id == _ANY_GENERATION and not body.member_id:
+    if body.generation_id_or_member_epoch == _ANY_GENERATION and not body.member_id:
         return broker.groups.journal.check(body.group_id)
-    topics = broker.image.topics
     places = [
-        (topics[topic.name].topic_id, part.partition_index)
+        (known.topic_id, part.partition_index)
         for topic in body.topics
-        if topic.name in topics
+        if (known := _find(broker, topic)) is not None
         for part in topic.partitions
     ]
+    like = SENDS_EPOCHS if version >= _IDS_SINCE else OF_TRANSACTION
     return broker.groups.offsets.check_commit(
-        OF_TRANSACTION, body.group_id, body.generation_id, body.member_id, body.group_instance_id, places
+        like, body.group_id, body.generation_id_or_member_epoch, body.member_id, body.group_instance_id, places
     )
 
 
-def _answer(broker: Services, body: TxnOffsetCommitRequest, error: ErrorCode) -> TxnOffsetCommitResponse:
+def _answer(broker: Services, request: Request, error: ErrorCode) -> TxnOffsetCommitResponse:
     """Commit the offsets unless there is an `error`. Partitions that do not exist get an error of their own."""
+    body = cast("TxnOffsetCommitRequest", request.body)
     offsets = broker.groups.offsets
     response = TxnOffsetCommitResponse()
     commits: dict[Place, CommittedOffset] = {}
     results: list[TxnOffsetCommitResponsePartition] = []
     for topic in body.topics:
-        answer = TxnOffsetCommitResponseTopic(topic.name)
+        answer = TxnOffsetCommitResponseTopic(topic.name, topic.topic_id)
         response.topics.append(answer)
-        known = broker.image.topics.get(topic.name)
+        known = _find(broker, topic)
         for part in topic.partitions:
             result = TxnOffsetCommitResponsePartition(part.partition_index, error)
             answer.partitions.append(result)
             metadata = part.committed_metadata or ""
-            if known is None or not 0 <= part.partition_index < len(known.partitions):
+            if known is None and request.version >= _IDS_SINCE:
+                result.error_code = ErrorCode.UNKNOWN_TOPIC_ID
+            elif known is None or not 0 <= part.partition_index < len(known.partitions):
                 result.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
             elif not offsets.metadata_fits(metadata, with_expiry=False):
                 result.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE
             else:
                 results.append(result)
-                commits[topic.name, part.partition_index] = CommittedOffset(
+                commits[known.name, part.partition_index] = CommittedOffset(
                     part.committed_offset,
                     part.committed_leader_epoch,
                     metadata,

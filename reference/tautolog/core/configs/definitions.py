@@ -82,7 +82,7 @@ class Definition:
         self.importance = cells[4]
         self.mode = (cells[5] if len(cells) > 5 else "static") if of_broker else "cluster"
         self.internal = "internal" in cells[5:]
-        self.synonyms = [] if of_broker or len(cells) < 6 or self.internal else cells[5].split(",")
+        self.synonyms = [] if of_broker or len(cells) < 6 or not cells[5] else cells[5].split(",")
 
     @property
     def sensitive(self) -> bool:

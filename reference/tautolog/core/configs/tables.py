@@ -1,9 +1,9 @@
-"""All configs of Apache Kafka 4.3.0, one in each line. `tautolog.core.configs.definitions` parses them.
+"""All configs of Apache Kafka 4.4.0, one in each line. `tautolog.core.configs.definitions` parses them.
 
 A line has the fields `name|type|default|check|importance`. The default `~` is null. More fields follow:
 
 * for a broker config: `cluster` or `broker` if it can be changed while the broker runs, and `internal` if Kafka does not list it;
-* for a topic or group config: the broker configs from which its default comes.
+* for a topic or group config: the broker configs from which its default comes, and `internal`.
 
 A check is a range `low..high` (either end may be open), `in a,b` (one of), `any-case a,b`, `each a,b` (a list of
 these), `some` (a list that is not empty), or the name of a rule in `definitions`.
@@ -40,6 +40,8 @@ remote.log.reader.threads|int|10|1..|medium|cluster
 remote.log.reader.max.pending.tasks|int|100|1..|medium
 log.local.retention.ms|long|-2|-2..|medium|cluster
 log.local.retention.bytes|long|-2|-2..|medium|cluster
+log.remote.copy.lag.ms|long|0|-1..|medium|cluster
+log.remote.copy.lag.bytes|long|-1|-1..|medium|cluster
 remote.log.manager.copy.max.bytes.per.second|long|9223372036854775807|1..|medium|cluster
 remote.log.manager.copy.quota.window.num|int|11|1..|medium
 remote.log.manager.copy.quota.window.size.seconds|int|1|1..|medium
@@ -50,6 +52,7 @@ remote.fetch.max.wait.ms|int|500|1..|medium|cluster
 remote.list.offsets.request.timeout.ms|long|30000|1..|medium|cluster
 broker.id|int|-1||high
 message.max.bytes|int|1048588|0..|high|cluster
+max.decompressed.message.bytes|int|2147483639|1..2147483639|medium|cluster
 num.io.threads|int|8|1..|high|cluster
 num.replica.alter.log.dirs.threads|int|~||high
 background.threads|int|10|1..|high|cluster
@@ -163,6 +166,7 @@ group.consumer.migration.policy|string|bidirectional|any-case DISABLED,DOWNGRADE
 group.consumer.assignment.interval.ms|int|1000|0..|medium|cluster
 group.consumer.min.assignment.interval.ms|int|0|0..|medium
 group.consumer.max.assignment.interval.ms|int|15000|0..|medium
+group.consumer.assignor.offload.enable|boolean|true||medium|cluster|internal
 group.consumer.regex.refresh.interval.ms|int|600000|10000..|medium|static|internal
 group.share.session.timeout.ms|int|45000|1..|medium
 group.share.min.session.timeout.ms|int|45000|1..|medium
@@ -175,7 +179,10 @@ group.share.assignors|list|simple|some|medium
 group.share.assignment.interval.ms|int|1000|0..|medium|cluster
 group.share.min.assignment.interval.ms|int|0|0..|medium
 group.share.max.assignment.interval.ms|int|15000|0..|medium
+group.share.assignor.offload.enable|boolean|true||medium|cluster|internal
 group.share.initialize.retry.interval.ms|int|30000|1..|low|static|internal
+errors.deadletterqueue.auto.create.topics.enable|boolean|false||medium|cluster
+errors.deadletterqueue.topic.name.prefix|string|dlq.||medium|cluster
 group.streams.session.timeout.ms|int|45000|1..|medium
 group.streams.min.session.timeout.ms|int|45000|1..|medium
 group.streams.max.session.timeout.ms|int|60000|1..|medium
@@ -189,6 +196,15 @@ group.streams.initial.rebalance.delay.ms|int|3000|0..|medium
 group.streams.assignment.interval.ms|int|1000|0..|medium|cluster
 group.streams.min.assignment.interval.ms|int|0|0..|medium
 group.streams.max.assignment.interval.ms|int|15000|0..|medium
+group.streams.assignors|list|sticky|some sticky|medium
+group.streams.assignor.offload.enable|boolean|true||medium|cluster|internal
+group.streams.task.offset.interval.ms|int|60000|1..|medium|static|internal
+group.streams.min.task.offset.interval.ms|int|15000|1..|medium|static|internal
+group.streams.num.warmup.replicas|int|2|0..|medium|static|internal
+group.streams.max.warmup.replicas|int|20|0..|medium|static|internal
+group.streams.rack.aware.assignment.tags|list|||low
+group.streams.topology.description.plugin.class|class|~||medium
+group.streams.acceptable.recovery.lag|long|10000|0..|medium|static|internal
 log.cleaner.threads|int|1|0..|medium|cluster
 log.cleaner.io.max.bytes.per.second|double|1.7976931348623157E308||medium|cluster
 log.cleaner.dedupe.buffer.size|long|134217728||medium|cluster
@@ -247,6 +263,7 @@ share.fetch.purgatory.purge.interval.requests|int|1000||medium
 group.share.max.share.sessions|int|2000|1..|medium
 group.share.persister.class.name|string|org.apache.kafka.server.share.persister.DefaultStatePersister|\
 |medium|static|internal
+group.share.dlq.manager.class.name|string|org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager||medium|static|internal
 share.coordinator.state.topic.num.partitions|int|50|1..|high
 share.coordinator.state.topic.replication.factor|short|3|1..|high
 share.coordinator.state.topic.min.isr|short|2|1..|high
@@ -373,8 +390,10 @@ sasl.oauthbearer.jwks.endpoint.refresh.ms|long|3600000||low
 sasl.oauthbearer.jwks.endpoint.retry.backoff.ms|long|100||low
 sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms|long|10000||low
 sasl.oauthbearer.clock.skew.seconds|int|30||low
-sasl.oauthbearer.expected.audience|list|||low
-sasl.oauthbearer.expected.issuer|string|~||low
+sasl.oauthbearer.allow.unverified.audience|boolean|false||medium
+sasl.oauthbearer.expected.audience|list|||high
+sasl.oauthbearer.allow.unverified.issuer|boolean|false||medium
+sasl.oauthbearer.expected.issuer|string|~||high
 delegation.token.secret.key|password|~||medium
 delegation.token.max.lifetime.ms|long|604800000|1..|medium
 delegation.token.expiry.time.ms|long|86400000|1..|medium
@@ -393,6 +412,7 @@ flush.ms|long|9223372036854775807|0..|medium|log.flush.interval.ms,log.flush.sch
 retention.bytes|long|-1||medium|log.retention.bytes
 retention.ms|long|604800000|-1..|medium|log.retention.ms,log.retention.minutes,log.retention.hours
 max.message.bytes|int|1048588|0..|medium|message.max.bytes
+max.decompressed.message.bytes|int|2147483639|1..2147483639|medium|max.decompressed.message.bytes
 index.interval.bytes|int|4096|0..|medium|log.index.interval.bytes
 delete.retention.ms|long|86400000|0..|medium|log.cleaner.delete.retention.ms
 min.compaction.lag.ms|long|0|0..|medium|log.cleaner.min.compaction.lag.ms
@@ -416,14 +436,18 @@ remote.storage.enable|boolean|false||medium
 local.retention.ms|long|-2|-2..|medium|log.local.retention.ms
 local.retention.bytes|long|-2|-2..|medium|log.local.retention.bytes
 remote.log.copy.disable|boolean|false||medium
+remote.copy.lag.ms|long|0|-1..|medium|log.remote.copy.lag.ms
+remote.copy.lag.bytes|long|-1|-1..|medium|log.remote.copy.lag.bytes
 remote.log.delete.on.disable|boolean|false||medium
-internal.segment.bytes|int|~||medium|static|internal|
+errors.deadletterqueue.group.enable|boolean|false||medium
+internal.segment.bytes|int|~||medium||internal
 """
 
 GROUP: Final = """\
 consumer.session.timeout.ms|int|45000|1..|medium|group.consumer.session.timeout.ms
 consumer.heartbeat.interval.ms|int|5000|1..|medium|group.consumer.heartbeat.interval.ms
 consumer.assignment.interval.ms|int|1000|0..|medium|group.consumer.assignment.interval.ms
+consumer.assignor.offload.enable|boolean|true||medium|group.consumer.assignor.offload.enable|internal
 share.session.timeout.ms|int|45000|1..|medium|group.share.session.timeout.ms
 share.heartbeat.interval.ms|int|5000|1..|medium|group.share.heartbeat.interval.ms
 share.record.lock.duration.ms|int|30000|1000..|medium|group.share.record.lock.duration.ms
@@ -433,11 +457,20 @@ share.auto.offset.reset|string|latest|offset-reset|medium
 share.isolation.level|string|read_uncommitted|in read_committed,read_uncommitted|medium
 share.renew.acknowledge.enable|boolean|true||medium
 share.assignment.interval.ms|int|1000|0..|medium|group.share.assignment.interval.ms
+share.assignor.offload.enable|boolean|true||medium|group.share.assignor.offload.enable|internal
 streams.session.timeout.ms|int|45000|1..|medium|group.streams.session.timeout.ms
 streams.heartbeat.interval.ms|int|5000|1..|medium|group.streams.heartbeat.interval.ms
 streams.num.standby.replicas|int|0|0..|medium|group.streams.num.standby.replicas
 streams.initial.rebalance.delay.ms|int|3000|0..|medium|group.streams.initial.rebalance.delay.ms
 streams.assignment.interval.ms|int|1000|0..|medium|group.streams.assignment.interval.ms
+streams.assignor.offload.enable|boolean|true||medium|group.streams.assignor.offload.enable|internal
+streams.task.offset.interval.ms|int|60000|1..|medium|group.streams.task.offset.interval.ms|internal
+streams.num.warmup.replicas|int|2|0..|medium|group.streams.num.warmup.replicas|internal
+streams.rack.aware.assignment.tags|list|||low|group.streams.rack.aware.assignment.tags
+streams.acceptable.recovery.lag|long|10000|0..|medium|group.streams.acceptable.recovery.lag|internal
+streams.assignor.name|string|~|in sticky|medium|group.streams.assignors
+errors.deadletterqueue.topic.name|string|||medium
+errors.deadletterqueue.copy.record.enable|boolean|false||medium
 """
 
 CLIENT_METRICS: Final = """\

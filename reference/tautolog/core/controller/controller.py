@@ -23,6 +23,7 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.create_partitions import CreatePartitionsTopic
 from tautolog.core.messages.create_topics import CreatableTopic
+from tautolog.core.metadata import features
 from tautolog.core.metadata.data_version import too_old
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.publisher import Metadata
@@ -40,18 +41,6 @@ from tautolog.core.ports import StorageError
 from tautolog.core.quorum.log import TooLarge
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.runtime import Runtime
-
-FEATURES: Final = {
-    "metadata.version": 30,
-    "eligible.leader.replicas.version": 1,
-    "transaction.version": 2,
-    "group.version": 1,
-    "share.version": 1,
-}
-"""The features of each cluster, with their only supported levels. They are those of Apache Kafka 4.3.
-
-Streams groups are not supported yet.
-"""
 
 PRODUCER_IDS_A_BLOCK: Final = 1000
 
@@ -104,7 +93,9 @@ class Controller:
         for value in self._metadata.snapshot():
             self.image.apply(decode(value))
         if not self.image.features:
-            records: list[MetadataRecord] = [FeatureLevelRecord(name, level) for name, level in FEATURES.items()]
+            records: list[MetadataRecord] = [
+                FeatureLevelRecord(name, level) for name, (_, level) in features.SUPPORTED.items()
+            ]
             least = self.config.text(config_changes.MIN_INSYNC)
             self.write([*records, ConfigRecord(Resource.BROKER, "", config_changes.MIN_INSYNC, least)])
 

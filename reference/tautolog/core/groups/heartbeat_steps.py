@@ -24,6 +24,7 @@ from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.sessions import Sessions
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import Journal
+from tautolog.core.metadata import features
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.runtime import Runtime
 
@@ -57,6 +58,8 @@ class HeartbeatSteps(ABC, Generic[G]):
     group_class: type[G]
     """The type of the groups."""
     configs: ClassVar[Configs]
+    feature: ClassVar[str]
+    """The feature of the cluster that switches these groups on."""
 
     def __init__(
         self, runtime: Runtime, metadata: Metadata, config: BrokerConfig, groups: Groups, journal: Journal
@@ -129,6 +132,8 @@ class HeartbeatSteps(ABC, Generic[G]):
 
     def _write_removal(self, group: G) -> ErrorCode:
         self.check_topics(group, changed=True)
+        if not group.members:  # the next member gets its partitions at once
+            group.set_assignment_epoch(group.epoch, 0)
         return self._journal.write(group.group_id, group.unwritten)
 
     def expect(self, group: G, member_id: str) -> None:
@@ -164,6 +169,13 @@ class HeartbeatSteps(ABC, Generic[G]):
             self._forget(group.group_id, member_id)
 
     # -- common parts
+
+    def _check_coordinator(self, group_id: str) -> None:
+        """Raise `Refused` unless this broker answers heartbeats of this group now."""
+        text = features.switched_off(self._metadata.image, self.feature)
+        error = self._journal.check(group_id) if text is None else ErrorCode.UNSUPPORTED_VERSION
+        if error:
+            raise Refused(error, text)
 
     def _write(self, group: G) -> None:
         """Write all changes. If this fails, undo them and raise `Refused`."""

@@ -51,6 +51,7 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
     """The consumer groups of this broker. `groups` is the coordinator's table."""
 
     group_class = ConsumerGroup
+    feature = "group.version"
     configs = Configs(
         "consumer.session.timeout.ms", "consumer.heartbeat.interval.ms", "consumer.assignment.interval.ms"
     )
@@ -114,9 +115,7 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
             raise Refused(ErrorCode.UNSUPPORTED_ASSIGNOR, text)
         if body.subscribed_topic_regex:
             _check_pattern(body.subscribed_topic_regex)
-        error = self._journal.check(body.group_id)
-        if error:
-            raise Refused(error)
+        self._check_coordinator(body.group_id)
 
     def _beat(
         self, body: ConsumerGroupHeartbeatRequest, client_host: str, client_id: str

@@ -33,9 +33,10 @@ Position = tuple[str, int]
 """A topic and one of its partitions."""
 
 OF_TRANSACTION: Final = 0
-"""The version of `check_commit` for TxnOffsetCommit."""
+"""The version of `check_commit` for TxnOffsetCommit 0-5."""
 
-_SENDS_EPOCHS: Final = 9
+SENDS_EPOCHS: Final = 9
+"""The first version of OffsetCommit that has member epochs and their errors."""
 
 
 class Offsets:
@@ -93,7 +94,7 @@ class Offsets:
         if member_id not in group.members:
             return ErrorCode.UNKNOWN_MEMBER_ID
         classic = group.members[member_id].classic is not None
-        if OF_TRANSACTION < version < _SENDS_EPOCHS and not classic:
+        if OF_TRANSACTION < version < SENDS_EPOCHS and not classic:
             return ErrorCode.UNSUPPORTED_VERSION
         if group.may_commit(member_id, epoch, places):
             return ErrorCode.NONE

@@ -45,6 +45,7 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
     """The share groups of this broker. `groups` is the coordinator's table."""
 
     group_class = ShareGroup
+    feature = "share.version"
     configs = Configs("share.session.timeout.ms", "share.heartbeat.interval.ms", "share.assignment.interval.ms")
 
     def __init__(
@@ -91,9 +92,7 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
             wrong = "a field is too long"
         if wrong is not None:
             raise Refused(ErrorCode.INVALID_REQUEST, f"Invalid heartbeat: {wrong}.")
-        error = self._journal.check(body.group_id)
-        if error:
-            raise Refused(error)
+        self._check_coordinator(body.group_id)
 
     def _group(self, group_id: str, *, create: bool) -> ShareGroup:
         group = self._groups.get(group_id)

@@ -7,6 +7,8 @@ from typing import NamedTuple
 from tautolog.core.records.codecs import Codec
 
 _DAY_MS = 24 * 60 * 60 * 1000
+ANY_RECORD_BYTES = 2147483639
+"""The default of `max.decompressed.message.bytes`. It means that there is no limit."""
 
 
 class LogConfig(NamedTuple):
@@ -27,6 +29,7 @@ class LogConfig(NamedTuple):
     min_compaction_lag_ms: int = 0
     max_compaction_lag_ms: int = 2**63 - 1
     max_message_bytes: int = 1048588
+    max_decompressed_message_bytes: int = ANY_RECORD_BYTES
     compression_type: str = "producer"
     compression_gzip_level: int = -1
     compression_lz4_level: int = 9

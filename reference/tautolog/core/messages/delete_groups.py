@@ -6,7 +6,7 @@ from tautolog.core.messages._base import NEW, Message
 
 
 class DeleteGroupsRequest(Message):
-    """Key 42, versions 0-2."""
+    """Key 42, versions 0-3."""
 
     __slots__ = ("groups_names",)
 
@@ -20,19 +20,21 @@ class DeleteGroupsRequest(Message):
 class DeletableGroupResult(Message):
     """Part of DeleteGroupsResponse."""
 
-    __slots__ = ("group_id", "error_code")
+    __slots__ = ("group_id", "error_code", "error_message")
 
     def __init__(
         self,
         group_id: str = "",
         error_code: int = 0,
+        error_message: str | None = None,
     ) -> None:
         self.group_id = group_id
         self.error_code = error_code
+        self.error_message = error_message
 
 
 class DeleteGroupsResponse(Message):
-    """Key 42, versions 0-2."""
+    """Key 42, versions 0-3."""
 
     __slots__ = ("throttle_time_ms", "results")
 

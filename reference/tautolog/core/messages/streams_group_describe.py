@@ -6,17 +6,19 @@ from tautolog.core.messages._base import NEW, Message
 
 
 class StreamsGroupDescribeRequest(Message):
-    """Key 89, versions 0-0."""
+    """Key 89, versions 0-1."""
 
-    __slots__ = ("group_ids", "include_authorized_operations")
+    __slots__ = ("group_ids", "include_authorized_operations", "include_topology_description")
 
     def __init__(
         self,
         group_ids: list[str] = NEW,
         include_authorized_operations: bool = False,
+        include_topology_description: bool = False,
     ) -> None:
         self.group_ids: list[str] = [] if group_ids is NEW else group_ids
         self.include_authorized_operations = include_authorized_operations
+        self.include_topology_description = include_topology_description
 
 
 class KeyValue(Message):
@@ -185,10 +187,74 @@ class Member(Message):
         self.is_classic = is_classic
 
 
+class TopologyDescriptionNode(Message):
+    """Part of StreamsGroupDescribeResponse."""
+
+    __slots__ = ("name", "node_type", "source_topics", "sink_topic", "stores", "successors")
+
+    def __init__(
+        self,
+        name: str = "",
+        node_type: int = 0,
+        source_topics: list[str] = NEW,
+        sink_topic: str | None = None,
+        stores: list[str] = NEW,
+        successors: list[str] = NEW,
+    ) -> None:
+        self.name = name
+        self.node_type = node_type
+        self.source_topics: list[str] = [] if source_topics is NEW else source_topics
+        self.sink_topic = sink_topic
+        self.stores: list[str] = [] if stores is NEW else stores
+        self.successors: list[str] = [] if successors is NEW else successors
+
+
+class TopologyDescriptionSubtopology(Message):
+    """Part of StreamsGroupDescribeResponse."""
+
+    __slots__ = ("subtopology_id", "nodes")
+
+    def __init__(
+        self,
+        subtopology_id: str = "",
+        nodes: list[TopologyDescriptionNode] = NEW,
+    ) -> None:
+        self.subtopology_id = subtopology_id
+        self.nodes: list[TopologyDescriptionNode] = [] if nodes is NEW else nodes
+
+
+class TopologyDescriptionGlobalStore(Message):
+    """Part of StreamsGroupDescribeResponse."""
+
+    __slots__ = ("source", "processor")
+
+    def __init__(
+        self,
+        source: TopologyDescriptionNode = NEW,
+        processor: TopologyDescriptionNode = NEW,
+    ) -> None:
+        self.source: TopologyDescriptionNode = TopologyDescriptionNode() if source is NEW else source
+        self.processor: TopologyDescriptionNode = TopologyDescriptionNode() if processor is NEW else processor
+
+
+class TopologyDescription(Message):
+    """Part of StreamsGroupDescribeResponse."""
+
+    __slots__ = ("subtopologies", "global_stores")
+
+    def __init__(
+        self,
+        subtopologies: list[TopologyDescriptionSubtopology] = NEW,
+        global_stores: list[TopologyDescriptionGlobalStore] = NEW,
+    ) -> None:
+        self.subtopologies: list[TopologyDescriptionSubtopology] = [] if subtopologies is NEW else subtopologies
+        self.global_stores: list[TopologyDescriptionGlobalStore] = [] if global_stores is NEW else global_stores
+
+
 class DescribedGroup(Message):
     """Part of StreamsGroupDescribeResponse."""
 
-    __slots__ = ("error_code", "error_message", "group_id", "group_state", "group_epoch", "assignment_epoch", "topology", "members", "authorized_operations")
+    __slots__ = ("error_code", "error_message", "group_id", "group_state", "group_epoch", "assignment_epoch", "topology", "members", "authorized_operations", "topology_description", "topology_description_status", "assignor_name")
 
     def __init__(
         self,
@@ -201,6 +267,9 @@ class DescribedGroup(Message):
         topology: Topology | None = None,
         members: list[Member] = NEW,
         authorized_operations: int = -2147483648,
+        topology_description: TopologyDescription | None = None,
+        topology_description_status: int = 0,
+        assignor_name: str | None = None,
     ) -> None:
         self.error_code = error_code
         self.error_message = error_message
@@ -211,10 +280,13 @@ class DescribedGroup(Message):
         self.topology = topology
         self.members: list[Member] = [] if members is NEW else members
         self.authorized_operations = authorized_operations
+        self.topology_description = topology_description
+        self.topology_description_status = topology_description_status
+        self.assignor_name = assignor_name
 
 
 class StreamsGroupDescribeResponse(Message):
-    """Key 89, versions 0-0."""
+    """Key 89, versions 0-1."""
 
     __slots__ = ("throttle_time_ms", "groups")
 

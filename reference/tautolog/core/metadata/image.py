@@ -136,6 +136,8 @@ class Image:
                 self._change_broker(record)
             case UnregisterBrokerRecord():
                 self.brokers.pop(record.broker_id, None)
+            case FeatureLevelRecord(feature_level=0):
+                self.features.pop(record.name, None)
             case FeatureLevelRecord():
                 self.features[record.name] = record.feature_level
             case ProducerIdsRecord():

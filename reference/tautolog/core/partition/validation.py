@@ -19,7 +19,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from tautolog.core.errors import ErrorCode
-from tautolog.core.log.config import LogConfig
+from tautolog.core.log.config import ANY_RECORD_BYTES, LogConfig
 from tautolog.core.messages._base import Buffer
 from tautolog.core.records.batch import (
     COMPRESSION_MASK,
@@ -137,6 +137,8 @@ def check_batch(records: Buffer, batch: Batch, config: LogConfig, now_ms: int) -
             return _INVALID
         if (count <= _WALK_RECORDS or body >= _WALK_BYTES * count) and not filled(records, batch.size, count):
             return _INVALID
+    elif config.max_decompressed_message_bytes != ANY_RECORD_BYTES and not _small_records(records, batch, config):
+        return _INVALID
     if config.compacts and (refusal := _check_keys(records, batch)):
         return refusal
     if config.message_timestamp_type == "LogAppendTime":
@@ -189,6 +191,21 @@ def filled(records: Buffer, end: int, count: int) -> bool:
     except (IndexError, RecordsError):
         return False
     return position == end
+
+
+def _small_records(records: Buffer, batch: Batch, config: LogConfig) -> bool:
+    """Whether each record of a compressed batch is within `max.decompressed.message.bytes`."""
+    position = HEADER_SIZE
+    try:
+        records, batch = plain(records, batch)
+        for _ in range(batch.record_count):
+            length, position = read_varint(records, position)
+            if not 0 <= length <= config.max_decompressed_message_bytes:
+                return False
+            position += length
+    except (IndexError, RecordsError):
+        return False
+    return True
 
 
 def _check_keys(records: Buffer, batch: Batch) -> InvalidBatch | None:

@@ -92,11 +92,11 @@ class ShareCoordinator:
         before = self._current(key)
         if not isinstance(before, Stored):
             return before
-        if not _possible(changed):
+        if not _possible(changed) or min(changed.leader_epoch, changed.state_epoch) < 0:
             return ErrorCode.INVALID_REQUEST
-        if UNKNOWN_EPOCH != changed.leader_epoch < before.leader_epoch:
+        if changed.leader_epoch < before.leader_epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
-        if UNKNOWN_EPOCH != changed.state_epoch < before.state_epoch:
+        if changed.state_epoch < before.state_epoch:
             return ErrorCode.FENCED_STATE_EPOCH
         start_offset = before.start_offset if changed.start_offset == NO_OFFSET else changed.start_offset
         after = Stored(

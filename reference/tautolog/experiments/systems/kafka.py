@@ -30,7 +30,7 @@ from tautolog.experiments.systems.client import TIMEOUT_S, Client
 from tautolog.experiments.systems.system import System, free_port
 from tautolog.wire.codec import decode_response, encode_request
 
-VERSION: Final = "4.3.0"
+VERSION: Final = "4.4.0"
 CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "apache-kafka" / f"{VERSION}-log4j"
 CLUSTER_ID: Final = "dGF1dG9sb2ctb3JhY2xlLQ"
 POM: Final = """<project xmlns="http://maven.apache.org/POM/4.0.0">

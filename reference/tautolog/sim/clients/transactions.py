@@ -263,7 +263,7 @@ class TransactionalProducer(Producer):
         group_id, offsets, generation, member_id = commit
         topics = [
             TxnOffsetCommitRequestTopic(
-                topic, [TxnOffsetCommitRequestPartition(index, offsets[topic, index]) for index in indexes]
+                topic, partitions=[TxnOffsetCommitRequestPartition(index, offsets[topic, index]) for index in indexes]
             )
             for topic, indexes in by_topic(list(offsets)).items()
         ]
