@@ -1,11 +1,13 @@
 """Helpers for the tests of the metrics and of the console."""
 
+import json
 import re
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from support.raw_client import PRODUCE, produce_request
 from support.served import TIMEOUT_S, wait_for
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.core.messages.offset_commit import (
@@ -13,6 +15,11 @@ from tautolog.core.messages.offset_commit import (
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
+from tautolog.core.records.record import build
+
+ATTACK = "<img src=x onerror=alert(1)>\x1b[2J"
+DEAD = [("__dlq.errors.topic", b"returned"), ("__dlq.errors.partition", b"0"), ("__dlq.errors.offset", b"3")]
+"""The headers of a dead letter."""
 
 
 def get(url, headers=None, body=None):
@@ -44,3 +51,20 @@ def commit(client, group, topic, offsets):
     body = OffsetCommitRequest(group, topics=[OffsetCommitRequestTopic(name=topic, partitions=parts)])
     wait_for(lambda: not client.ask(10, 2, FindCoordinatorRequest(group)).error_code)
     wait_for(lambda: not client.ask(8, 7, body).topics[0].partitions[0].error_code)
+
+
+def write(client, topic, records, partition=0):
+    answer = client.ask(PRODUCE, 9, produce_request(topic, bytes(build(records)), partition))
+    assert answer.responses[0].partition_responses[0].error_code == 0
+
+
+def console_url(served):
+    return wait_for(lambda: re.search(r'console at ([^\s"]+)[\s"]', served.log_text()))[1]
+
+
+def ask(url, method, headers=None, **body):
+    """Call the console as its page does. Return the status and the document."""
+    base, _, token = url.partition("#token=")
+    headers = {"Content-Type": "application/json", "X-Console-Token": token, **(headers or {})}
+    status, text, _ = get(f"{base}api/{method}", headers, json.dumps(body).encode())
+    return status, json.loads(text)

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
@@ -34,6 +35,7 @@ REDRIVEN: Final = "tautolog.redriven"
 """The header that marks a redriven message: its value is the place of the dead letter."""
 COLUMNS: Final = ("partition", "offset", "source", "group", "attempts", "key", "reason")
 POLL_MS: Final = 500
+NUMBER: Final = re.compile(r"\d{1,19}")
 
 
 @frozen
@@ -54,7 +56,7 @@ class DeadLetter:
         """Read the headers. Return None if they do not name the source of the record."""
         found = {name: (value or b"").decode(errors="replace") for name, value in record.headers}
         partition, offset = found.get(f"{ABOUT}partition", ""), found.get(f"{ABOUT}offset", "")
-        if not found.get(f"{ABOUT}topic") or not partition.isdecimal() or not offset.isdecimal():
+        if not found.get(f"{ABOUT}topic") or not NUMBER.fullmatch(partition) or not NUMBER.fullmatch(offset):
             return None
         count = found.get(f"{ABOUT}delivery.count", "")
         return cls(
@@ -63,7 +65,7 @@ class DeadLetter:
             partition=int(partition),
             offset=int(offset),
             group=found.get(f"{ABOUT}group", ""),
-            attempts=int(count) if count.isdecimal() else None,
+            attempts=int(count) if NUMBER.fullmatch(count) else None,
             reason=found.get(f"{ABOUT}message", ""),
             id=found.get(ID),
         )
@@ -254,21 +256,29 @@ def redrive(
         for letter in found:
             click.echo(letter.json() if as_json else f"{letter.place} would go to {letter.source}:{letter.partition}")
         return
+    sent = send_back(cluster, _at_rate(found, rate), (lambda letter: click.echo(letter.json())) if as_json else None)
+    if not as_json:
+        for name, number in sent.items():
+            click.echo(f"redrove {printing.count(number, 'message')} to {name}")
+        if not sent:
+            click.echo(f"{topic} has no such dead letter")
+
+
+def send_back(
+    cluster: Cluster, letters: Iterable[DeadLetter], each: Callable[[DeadLetter], None] | None = None
+) -> dict[str, int]:
+    """Redrive dead letters, and call `each` for them. Return the number of acknowledged messages for each source topic."""
     sources: dict[str, _Source] = {}
     with cluster.producer(acks="all", enable_idempotence=True, linger_ms=5) as producer:
-        for letter in _at_rate(found, rate):
+        for letter in letters:
             if letter.source not in sources:
                 sources[letter.source] = _Source(cluster, producer, letter.source)
             sources[letter.source].send(letter)
-            if as_json:
-                click.echo(letter.json())
+            if each is not None:
+                each(letter)
         for source in sources.values():
             source.sender.finish()
-    if not as_json:
-        for name, source in sources.items():
-            click.echo(f"redrove {printing.count(source.sender.done, 'message')} to {name}")
-        if not sources:
-            click.echo(f"{topic} has no such dead letter")
+    return {name: source.sender.done for name, source in sources.items()}
 
 
 def _at_rate(letters: Iterator[DeadLetter], rate: float | None) -> Iterator[DeadLetter]:
@@ -295,4 +305,7 @@ class _Source:
         """Send a dead letter to its source partition. If that no longer exists, the key decides the partition."""
         partition = letter.partition if letter.partition in self._partitions else None
         record = letter.record
-        self.sender.send(records.Outgoing(record.key, record.value, letter.headers(self._id), partition))
+        # kafka-python sends no header without a value, and no record without key and value
+        headers = [(name, value or b"") for name, value in letter.headers(self._id)]
+        value = b"" if record.key is None and record.value is None else record.value
+        self.sender.send(records.Outgoing(record.key, value, headers, partition))

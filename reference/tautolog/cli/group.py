@@ -8,7 +8,9 @@ import click
 
 from tautolog.cli import positions, printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.remote import Cluster, Failed, cluster_options, error_in, with_retries
+from tautolog.cli.reading import groups, partitions
+from tautolog.cli.reading.link import Link
+from tautolog.cli.remote import Cluster, Failed, cluster_options, with_retries
 from tautolog.cli.topic import HELP
 from tautolog.core.errors import ErrorCode
 
@@ -49,7 +51,7 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, with_members: bool, as
     With --members, show the members and their partitions instead.
     """
     with cluster.admin() as admin:
-        documents = [_describe(admin, cluster, name) for name in names]
+        documents = [_describe(Link(cluster, admin), name) for name in names]
     if as_json:
         printing.show_json(documents)
         return
@@ -136,67 +138,29 @@ def _listed(admin: KafkaAdminClient) -> dict[str, dict[str, Any]]:
     return {entry["group_id"]: entry for entry in sorted(found, key=lambda entry: str(entry["group_id"]))}
 
 
-def _described(admin: KafkaAdminClient, cluster: Cluster, name: str) -> dict[str, Any]:
-    """Return the state and the members of a group. Only groups with the classic protocol have a list of members."""
-    listed = _listed(admin).get(name)
-    if listed is None:
-        raise Failed(cluster.refusal(f"group {name}", ErrorCode.GROUP_ID_NOT_FOUND, None))
-    kind = str(listed.get("group_type") or "classic").lower()
-    if kind != "classic":
-        return {"state": listed.get("group_state"), "type": kind, "protocol": None, "members": []}
-    found = with_retries(lambda: admin.describe_groups([name]))[name]
-    failure = error_in(found["error"])
-    if failure is not None:
-        raise Failed(cluster.refusal(f"group {name}", *failure))
-    members = []
-    for member in found["members"]:
-        assignment = member["member_assignment"]
-        assigned = assignment.get("assigned_partitions", []) if isinstance(assignment, dict) else []
-        members.append(
-            {
-                "member": member["member_id"],
-                "instance": member.get("group_instance_id"),
-                "client": member["client_id"],
-                "host": member["client_host"],
-                "partitions": [f"{topic['topic']}:{index}" for topic in assigned for index in topic["partitions"]],
-            }
-        )
-    protocol = found.get("protocol_data") or None
-    return {"state": found["group_state"], "type": kind, "protocol": protocol, "members": members}
+def _read(link: Link, name: str) -> groups.Group | None:
+    """Return a group with its members and offsets, or None if it does not exist."""
+    from kafka.errors import for_code
+
+    def attempt() -> groups.Group | None:
+        listed, error = groups.listed(link, [broker.node_id for broker in link.metadata([]).brokers])
+        found = next((groups.read(link, one) for one in listed if one.name == name), None)
+        error = error if found is None else found.error
+        if error and for_code(error).retriable:
+            raise for_code(error)
+        if error:
+            raise Failed(link.cluster.refusal(f"group {name}", error, None))
+        return found
+
+    return with_retries(attempt)
 
 
-def _describe(admin: KafkaAdminClient, cluster: Cluster, name: str) -> dict[str, Any]:
-    document = {"group": name, **_described(admin, cluster, name)}
-    owners = {place: member["member"] for member in document["members"] for place in member["partitions"]}
-    committed = with_retries(lambda: admin.list_group_offsets({name: None}))[name]
-    ends = _ends(admin, sorted(committed))
-    document["partitions"] = partitions = []
-    for place in sorted(committed):
-        end = ends.get(place)
-        offset = committed[place].offset
-        partitions.append(
-            {
-                "topic": place.topic,
-                "partition": place.partition,
-                "committed": offset,
-                "end": end,
-                "lag": None if end is None else max(end - offset, 0),
-                "member": owners.get(f"{place.topic}:{place.partition}"),
-            }
-        )
-    return document
-
-
-def _ends(admin: KafkaAdminClient, places: list[TopicPartition]) -> dict[TopicPartition, int]:
-    """Return the end offsets of the partitions that exist and have a leader."""
-    from kafka.errors import KafkaError
-
-    try:
-        return positions.bounds(admin, places)[1] if places else {}
-    except KafkaError:
-        if len(places) == 1:
-            return {}
-    return {place: end for one in places for place, end in _ends(admin, [one]).items()}
+def _describe(link: Link, name: str) -> dict[str, Any]:
+    found = _read(link, name)
+    if found is None:
+        raise Failed(link.cluster.refusal(f"group {name}", ErrorCode.GROUP_ID_NOT_FOUND, None))
+    leaders = partitions.leaders(link.metadata(sorted({topic for topic, _ in found.offsets})))
+    return found.document(partitions.offsets(link, leaders, partitions.LATEST))
 
 
 def _places(admin: KafkaAdminClient, cluster: Cluster, text: str) -> list[TopicPartition]:
@@ -211,11 +175,9 @@ def _places(admin: KafkaAdminClient, cluster: Cluster, text: str) -> list[TopicP
 
 def _refuse_members(admin: KafkaAdminClient, cluster: Cluster, name: str) -> None:
     """Fail if the group has members. A group that does not exist has none."""
-    if name not in _listed(admin):
-        return
-    found = _described(admin, cluster, name)
-    if found["members"] or str(found["state"]).lower() not in {"empty", "dead"}:
-        number = printing.count(len(found["members"]), "active member") if found["members"] else "active members"
+    found = _read(Link(cluster, admin), name)
+    if found is not None and (found.members or found.state.lower() not in {"empty", "dead"}):
+        number = printing.count(len(found.members), "active member") if found.members else "active members"
         raise Failed(f"group {name} on {cluster} has {number}: stop them before you reset its offsets")
 
 

@@ -17,6 +17,8 @@ COMMANDS = {
     "demo": ("demo", "Kill a broker while clients use it, then check that nothing is lost."),
     "serve": ("serve", "Run a broker for any Kafka client."),
     "cluster": ("cluster", "Show brokers, leaders, in-sync replicas and the lag of followers."),
+    "top": ("top", "Show the busiest topics and clients, and the lag of groups."),
+    "console": ("console", "Serve a web page with topics, records, groups and dead letters."),
     "topic": ("topic", "Create, list, describe, alter and delete topics."),
     "produce": ("produce", "Write records to a topic."),
     "consume": ("consume", "Print the records of a topic."),

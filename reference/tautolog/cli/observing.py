@@ -7,6 +7,9 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import logging
+import subprocess
+import sys
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -31,12 +34,23 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
         metavar="HOST:PORT",
         help="Serve /metrics for Prometheus, /health and /ready. With --brokers, each broker takes the next port.",
     )
+    @click.option("--console", metavar="HOST:PORT", help="Serve the web page of `tautolog console`.")
+    @click.option("--console-write", is_flag=True, help="Let the console redrive dead letters.")
+    @click.option("--console-store", metavar="URL", help="Let the console show the workers of this store.")
+    @click.option(
+        "--console-config",
+        type=click.Path(exists=True, dir_okay=False),
+        help="The client configs of the console, such as its login: see --command-config of `tautolog console`.",
+    )
     @functools.wraps(command)
     def wrapped(**options: Any) -> Any:
         observing = Observing(
             **{field.name: options.pop(field.name) for field in attrs.fields(Observing) if field.init}
         )
-        return command(observing=observing, **options)
+        try:
+            return command(observing=observing, **options)
+        finally:
+            observing.stop_console()
 
     return wrapped
 
@@ -49,6 +63,11 @@ class Observing:
     log_format: str | None
     slow_request_ms: int | None
     metrics: str | None
+    console: str | None
+    console_write: bool
+    console_store: str | None
+    console_config: str | None
+    _process: subprocess.Popen[bytes] | None = attrs.field(init=False, default=None)
     _metrics_of_brokers: list[str] = attrs.field(init=False, factory=list)
 
     def take(self, settings: dict[str, str], brokers: int) -> None:
@@ -63,6 +82,14 @@ class Observing:
         configured = settings.pop("metrics", None)
         if first := self.metrics or configured:
             self._metrics_of_brokers = _free("--metrics", first, brokers)
+        if self.console:
+            _free("--console", self.console, 1)
+        elif self.console_write or self.console_store or self.console_config:
+            raise Usage("--console-write, --console-store and --console-config need --console HOST:PORT")
+        if self.console_store:
+            from tautolog.cli.console import workers
+
+            workers.check(self.console_store)
 
     def configs(self, brokers: int) -> tuple[dict[str, str], ...]:
         """The configs of each broker of a cluster."""
@@ -84,6 +111,33 @@ class Observing:
         from tautolog.cli import logs
 
         logs.start(self.log_level, self.log_format or "plain", node_id)
+
+    def start_console(self, bootstrap: str) -> None:
+        """Start the console in its own process, if it is wanted. It ends with its input, so it also ends after a kill -9."""
+        if not self.console:
+            return
+        options = {
+            "--of-serve": self.log_format,
+            "--listen": self.console,
+            "--bootstrap": bootstrap,
+            "--metrics": ",".join(self._metrics_of_brokers),
+            "--store": self.console_store,
+            "--command-config": self.console_config,
+        }
+        command = [sys.executable, "-P", "-m", "tautolog", "console", *["--console-write"] * self.console_write]
+        command += [f"{name}={value}" for name, value in options.items() if value]
+        try:
+            self._process = subprocess.Popen(  # noqa: S603  # this program
+                command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, start_new_session=True
+            )
+        except OSError as error:
+            logging.getLogger("tautolog").warning("the console cannot start: %s", error)
+
+    def stop_console(self) -> None:
+        """End the console. It has nothing to save."""
+        if self._process is not None:
+            with self._process:
+                self._process.kill()
 
 
 def _free(option: str, first: str, count: int) -> list[str]:

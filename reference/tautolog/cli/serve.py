@@ -102,16 +102,18 @@ def serve(
         plan = plan._replace(own=observing.configs(brokers))
         observing.start_log()
         try:
-            return serve_all(plan, main, partial(ready, place))
+            return serve_all(plan, main, partial(ready, observing, place))
         except Refused as refusal:
             raise Usage(str(refusal)) from None
     if racks is not None:
         raise Usage("--racks needs --brokers")
     options = combine(settings, data, listen, advertise)._replace(fsync=Fsync(policy), fsync_interval_ms=interval_ms)
     options = options._replace(metrics=observing.metrics_address, slow_request_ms=observing.slow_request_ms)
+    if observing.console and not options.clients:
+        raise Usage("--console is a client, and a node with process.roles=controller serves none")
     observing.start_log(options.node_id if options.voters else None)
     try:
-        ended = run(options, partial(ready, options.data))
+        ended = run(options, partial(ready, observing, options.data))
     except Refused as refusal:
         raise Usage(str(refusal)) from None
     if isinstance(ended, DiskTooSlow):
@@ -123,8 +125,9 @@ def serve(
     return DONE if ended is None else BUG
 
 
-def ready(place: Path, address: str) -> None:
-    """Print the address for clients."""
+def ready(observing: Observing, place: Path, address: str) -> None:
+    """Start the console, and print the address for clients."""
+    observing.start_console(address)
     click.echo(f"tautolog: ready on {address} (data in {place})")
 
 

@@ -2,7 +2,9 @@
 
 import contextlib
 import json
+import re
 import socket
+from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
@@ -90,3 +92,12 @@ def test_wrong_options_are_refused_before_anything_is_written(served, tmp_path, 
     result = CliRunner().invoke(tautolog, ["serve", "--data", str(tmp_path / "data"), *given])
     assert (result.exit_code, list(tmp_path.iterdir())) == (64, [])
     assert message in result.output
+
+
+def test_docs_and_dashboard_name_the_served_metrics(served, url):
+    docs = Path(__file__).parents[3] / "docs" / "how-to"
+    names = set(re.findall(r"# TYPE ((?:kafka|tautolog)_\w+)", get(f"{url}/metrics")[1]))
+    rows = re.findall(r"^\| `(\w+_)` \|(.*?)\|", (docs / "monitor-a-cluster.md").read_text("utf-8"), re.MULTILINE)
+    assert {start + end for start, ends in rows for end in re.findall(r"\w+", ends)} == names
+    panels = json.loads((docs / "grafana-dashboard.json").read_text("utf-8"))["panels"]
+    assert {name.removesuffix("_bucket") for name in re.findall(r"(?:kafka|tautolog)_\w+", str(panels))} <= names

@@ -1,0 +1,20 @@
+// Requests to the console. A failed request throws an Error with a sentence for the user, and its `status`.
+
+export async function ask(method, body = {}) {
+  const headers = { "Content-Type": "application/json", "X-Console-Token": sessionStorage.token ?? "" };
+  let answer, data;
+  try {
+    answer = await fetch(`api/${method}`, { method: "POST", headers, body: JSON.stringify(body), signal: AbortSignal.timeout(120_000) });
+    data = await answer.json();
+  } catch {
+    throw new Error("The console does not answer.");
+  }
+  if (!answer.ok) throw Object.assign(new Error(sentence(data.error)), { status: answer.status });
+  return data;
+}
+
+export function keepToken(token) {
+  sessionStorage.token = token.replace(/[^!-~]/g, ""); // a header cannot have other characters
+}
+
+export const sentence = (text) => text[0].toUpperCase() + text.slice(1).replace(/\.?$/, ".");

@@ -1,0 +1,158 @@
+// The browser for the records of a topic. A record with the headers of a dead letter can be redriven.
+
+import { ask, sentence } from "./api.js";
+import { address, badge, bytes, count, h, link, number } from "./parts.js";
+
+const TOKENS = /"(?:[^"\\]|\\.)*"(?:\s*:)?|\{\s*\}|\[\s*\]|[{}[\],]|[^\s{}[\],]+/g;
+const DEEPEST = 24;
+const PAGES_AT_ONCE = 10; // a search without a result asks the user before it reads more
+
+/** Indent and colour JSON. This works on the text, because JSON.parse rounds large numbers and drops repeated names. */
+function pretty(text) {
+  try {
+    JSON.parse(text);
+  } catch {
+    return text;
+  }
+  let depth = 0;
+  const newLine = (change) => `\n${"  ".repeat(Math.min(DEEPEST, (depth += change)))}`;
+  return text.match(TOKENS).map((token) => {
+    if (token === "{" || token === "[") return token + newLine(1);
+    if (token === "}" || token === "]") return newLine(-1) + token;
+    if (token === ",") return token + newLine(0);
+    if (token.endsWith(":")) return [h("span.accent", token.slice(0, -1).trimEnd()), ": "];
+    return h(token[0] === '"' ? "span.good" : "span.warn", token);
+  });
+}
+
+const isText = (data) => typeof data === "string" && !/[\0-\x08\x0e-\x1a]/.test(data);
+const raw = (data) => (typeof data === "string" ? [...new TextEncoder().encode(data)] : Array.from(atob(data.base64), (sign) => sign.charCodeAt(0)));
+const hex = (codes) => codes.map((code) => code.toString(16).padStart(2, "0")).join(" ");
+
+function dump(codes) {
+  const lines = [];
+  for (let at = 0; at < codes.length; at += 16) {
+    const row = codes.slice(at, at + 16);
+    lines.push(`${at.toString(16).padStart(4, "0")}  ${hex(row).padEnd(47)}  ${String.fromCharCode(...row).replace(/[^ -~]/g, ".")}`);
+  }
+  return lines.join("\n");
+}
+
+function inline(data, length = Infinity) {
+  if (!data) return h("i.dim", data === null ? "null" : "empty");
+  return isText(data) ? data.slice(0, length) : [h("i.dim", "hex "), hex(raw(data).slice(0, length))];
+}
+
+function moment(ms) {
+  const date = new Date(ms);
+  return ms < 0 || isNaN(date) ? "no time" : `${date.toLocaleString("sv")}.${String(ms % 1000).padStart(3, "0")}`;
+}
+
+const linkTo = ({ topic, partition, offset }) => link("records", { name: topic, partition, from: "offset", at: offset }, `${topic}:${partition}:${offset}`);
+
+function details(record, redriveButton) {
+  const { value, source } = record;
+  const headers = (Array.isArray(record.headers) ? record.headers : Object.entries(record.headers)).filter(([name]) => !(source && name.startsWith("__dlq.errors.")));
+  const rows = [
+    ["Record", linkTo(record)],
+    ["Key", h("code", inline(record.key))],
+    ["Size", [bytes(record.size), " ", record.cut && badge("only a part is shown", "warn")]],
+    ...(source ? [["Source", linkTo(source)], ["Group", link("group", { name: record.group })], ["Attempts", number(record.attempts)], ["Reason", record.reason]] : []),
+    ...headers.map(([name, data]) => [h("code", name), h("code", inline(data))]),
+  ];
+  const copy = ({ target }) => navigator.clipboard.writeText(value.base64 ?? value).then(() => "Copied", () => "Not allowed").then((result) => { target.textContent = result; });
+  const actions = [source && redriveButton("Redrive", () => [record]), !!value && navigator.clipboard && h("button", { onclick: copy }, value.base64 ? "Copy as Base64" : "Copy value")];
+  return h("div.record",
+    h("pre", !value ? inline(value) : isText(value) ? pretty(value) : dump(raw(value))),
+    h("div", h("dl", rows.map(([name, content]) => [h("dt", name), h("dd", content)])), h("div.actions", actions)));
+}
+
+function row(record, redriveButton) {
+  record.preview = h("span.mono", record.source && h("span.bad", `${record.reason.slice(0, 80) || "dead letter"} `), inline(record.value, 200));
+  const cells = [h("span.mono.dim", moment(record.timestamp)), h("span.number", record.partition), h("span.number", record.offset), h("span.mono", inline(record.key, 100))];
+  const node = h("details", h("summary.columns", cells, record.preview));
+  node.addEventListener("toggle", () => node.append(details(record, redriveButton)), { once: true });
+  return node;
+}
+
+/** Ask before a redrive. The question names the target topics, because any producer can write the headers that choose them. */
+function confirmed(letters) {
+  const targets = [...new Set(letters.map((letter) => letter.source.topic))].join(", ");
+  const dialog = h("dialog", { "aria-label": "Redrive" },
+    h("h2", `Redrive ${count(letters.length, "dead letter")}?`),
+    h("p", "This writes to ", h("b", targets), ". Each group that reads there gets the messages. The dead letters stay in this topic."),
+    h("div.actions", h("button", { onclick: () => dialog.close() }, "Cancel"), h("button.primary", { onclick: () => dialog.close("yes") }, "Redrive")));
+  document.body.append(dialog);
+  dialog.showModal();
+  return new Promise((resolve) => { dialog.onclose = () => { dialog.remove(); resolve(dialog.returnValue === "yes"); }; });
+}
+
+function searchForm(query, submit) {
+  const field = (title, name, more) => h("label", title, h("input", { name, value: query[name], autocomplete: "off", ...more }));
+  const starts = { latest: "Newest first", earliest: "Oldest first", time: "From a time", offset: "From an offset" };
+  const from = h("select", { name: "from" }, Object.entries(starts).map(([value, title]) => h("option", { value, selected: value === query.from }, title)));
+  const extra = { offset: field("Offset", "at", { type: "number", min: 0, required: true }), time: field("Local time", "time", { type: "datetime-local", step: 1, required: true }) };
+  from.onchange = () => Object.entries(extra).forEach(([name, label]) => { label.hidden = label.control.disabled = name !== from.value; });
+  from.onchange();
+  return h("form.card.fields", { role: "search", onsubmit: (event) => { event.preventDefault(); submit(); } },
+    field("Key contains", "key", { type: "search" }), field("Value contains", "text", { type: "search" }),
+    field("Partition", "partition", { type: "number", min: 0, placeholder: "all" }), h("label", "Start", from), Object.values(extra), h("button.primary", "Search"));
+}
+
+export function browser(view, query, write) {
+  let search; // the answers for an earlier search are dropped
+  const [list, progress, notice] = [h("div"), h("span", { role: "status" }), h("p.notice", { role: "status" })];
+  const say = (tone, text) => Object.assign(notice, { className: `notice ${tone}`, textContent: text });
+  const waiting = () => search.records.filter((record) => record.source && !record.redriven);
+  const redriveButton = (title, chosen) => (write ? h("button.primary", { onclick: () => redrive(chosen()) }, title) : h("span.dim", "Redrive needs ", h("code", "--console-write")));
+  const [all, more, form] = [redriveButton("Redrive all shown", waiting), h("button", { onclick: () => load(search) }, "Load more"), searchForm(query, start)];
+
+  function start() {
+    const given = Object.fromEntries([...new FormData(form)].filter(([, value]) => value));
+    history.replaceState(null, "", address(view, { name: query.name, ...given }));
+    const from = { offset: given.at, time: `@${Math.max(0, new Date(given.time))}` }[given.from] ?? given.from;
+    search = { body: { topic: query.name, key: given.key, text: given.text, start: from, partition: given.partition && Number(given.partition) }, records: [], searched: 0 };
+    list.replaceChildren();
+    all.hidden = more.hidden = true;
+    load(search);
+  }
+
+  async function load(mine) {
+    if (mine.busy) return;
+    mine.busy = more.ariaDisabled = true;
+    for (let turn = 0; turn < PAGES_AT_ONCE; turn++) {
+      progress.textContent = mine.searched ? `Searching… ${count(mine.searched, "offset")} done` : "Searching…";
+      const page = await ask("records", mine.body).catch((error) => ({ error }));
+      if (mine !== search || !list.isConnected) return;
+      say("bad", page.error?.message ?? page.problems.map(sentence).join(" "));
+      if (page.error) break;
+      mine.records.push(...page.records);
+      [mine.body.left, mine.searched] = [page.left, mine.searched + page.searched];
+      list.append(...page.records.map((record) => row(record, redriveButton)));
+      if (page.records.length || !page.left.length) break;
+    }
+    const left = mine.body.left?.reduce((total, [, low, high]) => total + high - low, 0);
+    progress.textContent = left == null ? "The search has failed." : `${count(mine.records.length, "record")} found. ${left ? `${count(left, "offset")} not searched yet.` : "The search is complete."}`;
+    [mine.busy, more.ariaDisabled, more.hidden, all.hidden] = [false, false, !left, !waiting().length];
+  }
+
+  async function redrive(letters) {
+    if (!(await confirmed(letters))) return;
+    say("dim", "Sending…");
+    try {
+      const { sent } = await ask("redrive", { topic: query.name, places: letters.map((letter) => [letter.partition, letter.offset]) });
+      for (const letter of letters.filter((one) => !one.redriven)) {
+        letter.redriven = true;
+        letter.preview.prepend(badge("redriven", "good"), " ");
+      }
+      say("good", Object.entries(sent).map(([topic, total]) => `Redrove ${count(total, "message")} to ${topic}.`).join(" "));
+      all.hidden = !waiting().length;
+    } catch (error) {
+      say("bad", error.message).scrollIntoView({ block: "nearest" });
+    }
+  }
+
+  start();
+  const titles = h("div.columns.titles", h("span", "Local time"), h("span.number", "Partition"), h("span.number", "Offset"), h("span", "Key"), h("span", "Value"));
+  return [form, h("section.card", h("div.bar", h("h2", "Records"), all), notice, h("div.scroll", titles, list), h("div.bar.last", progress, more))];
+}

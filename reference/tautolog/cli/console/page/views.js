@@ -1,0 +1,141 @@
+// The views of the page. Each gets the query of its address and the state of the console, and returns its parts.
+
+import { ask } from "./api.js";
+import { address, amount, badge, bytes, chart, facts, h, link, live, number, sum, table, text, trend } from "./parts.js";
+import { browser } from "./records.js";
+
+const DEAD_LETTERS = /(^|[._-])(dead|dlq|dlt|deadletters?)($|[._-])/i;
+const TONES = { controller: "accent", up: "good", down: "bad", stable: "good", empty: "dim", dead: "dim", "in sync": "good", offline: "bad" };
+const state = (name) => badge(name || "unknown", TONES[name.toLowerCase()] ?? "warn");
+const health = (offline, unhealthy) => (offline ? "offline" : unhealthy ? "under-replicated" : "in sync");
+const internal = (row) => row.topic.startsWith("__");
+const title = (section, parent, name) => h("h1", h("a", { href: `#${section}` }, parent), h("span.dim", " / "), name);
+const perSecond = (value) => (value == null ? "–" : `${bytes(value)}/s`);
+
+const TOPIC = text("Topic", "topic", (name) => link("topic", { name }));
+const GROUP = text("Group", "group", (name) => link("group", { name }));
+const STATE = text("State", "state", state);
+const [RECORDS, SIZE, RATE, LAG] = [amount("Records", "records"), amount("Size", "bytes", bytes), amount("Records/s", "rate"), amount("Lag", "lag")];
+const [RATES, LAGS] = ["accent", "warn"].map((tone) => text("Trend", "trend", (values) => trend(values, tone)));
+const GROUPS = [GROUP, STATE, text("Type", "type"), text("Topics", "topics", (names) => names.join(", ")), amount("Members", "members"), RATE, LAG, LAGS];
+const NO_TOPICS = "There are no topics, or the console may not see them.";
+const NO_GROUPS = "There are no groups, or the console may not see them.";
+
+function cluster() {
+  const warning = (value, tone) => h(value ? `span.${tone}` : "span", number(value ?? 0));
+  const brokers = [text("Broker", "broker"), STATE, text("Address", "address"), text("Rack", "rack"), amount("Leads", "leads"), amount("Replicas", "replicas"), amount("In sync", "in_sync"), SIZE, RATE];
+  const clients = [text("Client", "client", (name) => name || "(no name)"), amount("Requests/s", "requests"), amount("Sends", "bytes_in", perSecond), amount("Receives", "bytes_out", perSecond), amount("Committed records/s", "rate")];
+  return [
+    h("h1", "Cluster"),
+    facts((r) => ({
+      "Brokers up": `${r.brokers.filter((row) => row.address).length} of ${r.brokers.filter((row) => row.address || row.state === "down").length}`,
+      Topics: number(r.topics.length),
+      Partitions: number(sum(r.topics, "partitions") ?? 0),
+      "Under-replicated": warning(sum(r.topics, "unhealthy") - sum(r.topics, "offline"), "warn"),
+      Offline: warning(sum(r.topics, "offline"), "bad"),
+      "Size on disk": bytes(sum(r.brokers, "bytes")),
+    })),
+    h("div.pair", chart("Records written per second", "accent", (r) => r.rates), chart("Lag of all groups", "warn", (r) => r.lags)),
+    table("Brokers", brokers, (r) => r.brokers, { filtered: false }),
+    h("div.pair",
+      table("Busiest topics", [TOPIC, RATE, RATES], (r) => r.topics.filter((row) => !internal(row)), { order: "rate", size: 5, filtered: false, empty: NO_TOPICS }),
+      table("Groups by lag", [GROUP, LAG, LAGS], (r) => r.groups, { order: "lag", size: 5, filtered: false, empty: NO_GROUPS })),
+    table("Clients", clients, (r) => r.clients, { size: 10, empty: "No group has members. With --metrics, all clients appear here." }),
+  ];
+}
+
+function topics() {
+  const columns = [TOPIC, STATE, amount("Partitions", "partitions"), amount("Replicas", "replicas"), RECORDS, SIZE, RATE, RATES];
+  const read = (r) => r.topics.map((row) => ({ ...row, state: health(row.offline, row.unhealthy) })).sort((a, b) => internal(a) - internal(b));
+  return [h("h1", "Topics"), table("Topics", columns, read, { empty: NO_TOPICS })];
+}
+
+function topicHead(name, current) {
+  const tab = (view, label) => h("a", { href: address(view, { name }), "aria-current": view === current && "page" }, label);
+  return [title("topics", "Topics", name), h("nav", { "aria-label": "Topic" }, tab("topic", "Overview"), tab("records", "Records"))];
+}
+
+function missing(what, exists) {
+  const node = h("p.card.notice.bad", `This ${what} does not exist, or the console cannot see it now.`);
+  return live(node, (r) => { node.hidden = Boolean(exists(r)); });
+}
+
+function topic({ name }) {
+  const columns = [
+    text("Partition", "partition", (partition) => link("records", { name, partition }, String(partition))),
+    STATE,
+    text("Leader", "leader", (id) => (id < 0 ? "none" : id)),
+    text("Replicas", "replicas", (ids, row) => ids.map((id) => badge(id, row.in_sync.includes(id) ? "dim" : "bad"))),
+    text("In sync", "in_sync", (ids) => ids.map((id) => badge(id))),
+    amount("Start", "start"), amount("End", "end"), SIZE, RATE,
+  ];
+  return [
+    topicHead(name, "topic"),
+    missing("topic", (r) => r.partitions),
+    facts((r) => {
+      const row = r.topics.find((one) => one.topic === name) ?? {};
+      return { Partitions: number(row.partitions), Replicas: number(row.replicas), Records: number(row.records), Size: bytes(row.bytes) };
+    }),
+    h("div.pair",
+      chart("Records written per second", "accent", (r) => r.rates),
+      table("Groups", [GROUP, STATE, amount("Lag in all topics", "lag")], (r) => r.groups.filter((row) => row.topics.includes(name)), { size: 5, filtered: false, empty: "No group has offsets for this topic." })),
+    table("Partitions", columns, (r) => (r.partitions ?? []).map((row) => ({ ...row, state: health(row.leader < 0, !row.healthy) }))),
+  ];
+}
+
+function group({ name }) {
+  const next = (at, row) => link("records", { name: row.topic, partition: row.partition, from: "offset", at }, number(at));
+  const offsets = [TOPIC, text("Partition", "partition"), text("Member", "member"), amount("Committed", "committed", next), amount("End", "end"), RATE, LAG];
+  const members = [text("Member", "member"), text("Client", "client"), text("Host", "host"), text("Partitions", "partitions", (places) => places.join(", "))];
+  return [
+    title("groups", "Groups", name),
+    missing("group", (r) => r.group),
+    facts((r) => {
+      const row = r.groups.find((one) => one.group === name) ?? {};
+      return { State: state(row.state ?? ""), Type: row.type ?? "–", Members: number(row.members), "Records/s": number(row.rate), Lag: number(row.lag) };
+    }),
+    chart("Lag", "warn", (r) => r.lags),
+    table("Offsets", offsets, (r) => r.group?.partitions ?? [], { size: 25, empty: "The group has committed no offsets." }),
+    table("Members", members, (r) => r.group?.members ?? [], { size: 25, empty: "The group has no members." }),
+  ];
+}
+
+function deadLetters(query, { write }) {
+  if (query.name) return [title("dead-letters", "Dead letters", query.name), browser("dead-letters", query, write)];
+  const columns = [text("Topic", "topic", (name) => link("dead-letters", { name })), RECORDS, SIZE, RATE, RATES];
+  return [
+    h("h1", "Dead letters"),
+    table("Dead-letter topics", columns, (r) => r.topics.filter((row) => DEAD_LETTERS.test(row.topic))),
+    h("span.dim", "These topics have “dead”, “dlq” or “dlt” in their names. For any other topic, open its records."),
+  ];
+}
+
+function workers() {
+  let rows = [];
+  const columns = [
+    text("Worker", "worker"), GROUP, text("Activity", "doing"), amount("Partitions", "partitions"), amount("Busy", "busy", (share) => `${Math.round(100 * share)}%`),
+    amount("Messages/s", "rate"), LAG, amount("Finished", "finished"), amount("Retries", "retries"), amount("Dead letters", "dead_letters"),
+  ];
+  const [notice, list] = [h("p.card.empty", "Loading…"), table("Workers", columns, () => rows, { empty: "No worker sends reports to this store." })];
+  list.hidden = true;
+  live(notice, async () => {
+    const found = await ask("workers").catch((error) => ({ error }));
+    notice.textContent = found.error?.message ?? "Workers report to their store. Name it with “console --store URL” or “serve --console-store URL”.";
+    [notice.hidden, list.hidden] = [Boolean(found.workers), !found.workers];
+    rows = (found.workers ?? []).map((row) => ({ ...row, partitions: Object.keys(row.lag).length, lag: sum(Object.entries(row.lag), 1) }));
+    list.update();
+  });
+  return [h("h1", "Workers"), notice, list];
+}
+
+/** The name of each view, its section in the header, and its function. */
+export const VIEWS = new Map([
+  ["cluster", ["cluster", cluster]],
+  ["topics", ["topics", topics]],
+  ["topic", ["topics", topic]],
+  ["records", ["topics", (query, { write }) => [topicHead(query.name, "records"), browser("records", query, write)]]],
+  ["groups", ["groups", () => [h("h1", "Groups"), table("Groups", GROUPS, (r) => r.groups, { empty: NO_GROUPS })]]],
+  ["group", ["groups", group]],
+  ["dead-letters", ["dead-letters", deadLetters]],
+  ["workers", ["workers", workers]],
+]);

@@ -1,0 +1,51 @@
+"""Reads the reports of workers from their store, as `tautolog work --status` does."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any, Final
+
+import attrs
+
+from tautolog.cli.errors import Usage
+from tautolog.cli.remote import Failed
+
+SECONDS: Final = 5.0
+
+
+def check(url: str | None) -> None:
+    """Raise `Usage` if this is not the address of a store that several processes can use."""
+    if url is None:
+        return
+    if url == "memory:":
+        raise Usage("the store memory: ends with its process: the console needs workers with another store")
+    try:
+        from tautolog.worker.store import StoreError, open_store
+    except ImportError as error:
+        raise Usage(str(error)) from None
+    try:
+        open_store(url, "")
+    except StoreError as error:
+        raise Usage(str(error)) from None
+
+
+def reports(url: str, groups: Iterable[str]) -> list[dict[str, Any]]:
+    """The reports of the workers in these groups. Raises `Failed`."""
+    from tautolog.worker.store import StoreError, open_store, without_login
+
+    if url.startswith("sqlite:///") and not Path(url.removeprefix("sqlite:///")).exists():  # opening would create it
+        raise Failed(f"the store {url} does not exist: a worker creates it when it starts")
+
+    async def read() -> list[dict[str, Any]]:
+        found = []
+        for group in groups:
+            async with asyncio.timeout(SECONDS), open_store(url, group) as store:
+                found += [{"group": group, **attrs.asdict(report)} for report in await store.workers()]
+        return found
+
+    try:
+        return asyncio.run(read())
+    except (StoreError, TimeoutError) as error:
+        raise Failed(str(error) or f"the store {without_login(url)} does not answer") from None

@@ -1,0 +1,151 @@
+"""`tautolog top`: show the brokers, the busiest topics and clients, and the lag of the groups of any Kafka cluster.
+
+On a terminal the tables are updated until Ctrl-C, also while the cluster is down. A pipe gets the rows once, after one interval.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import threading
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from tautolog.cli import printing
+from tautolog.cli.remote import Cluster, Failed, cluster_options
+from tautolog.cli.serve import parse_address
+
+if TYPE_CHECKING:
+    from rich.console import Group
+    from rich.table import Table
+
+    from tautolog.cli.reading.overview import Reader, Row
+
+TABLES: Final = {
+    "brokers": ("broker", "address", "state", "leads", "replicas", "in_sync", "bytes", "rate"),
+    "topics": ("topic", "partitions", "records", "bytes", "rate"),
+    "groups": ("group", "type", "state", "members", "lag", "rate"),
+    "clients": ("client", "requests", "bytes_in", "bytes_out", "rate"),
+}
+TITLES: Final = {
+    "in_sync": "in sync",
+    "bytes": "size",
+    "rate": "records/s",
+    "requests": "requests/s",
+    "bytes_in": "sends/s",
+    "bytes_out": "receives/s",
+}
+TEXTS: Final = frozenset({"broker", "address", "state", "topic", "group", "type", "client"})
+
+metrics_option = click.option(
+    "--metrics",
+    metavar="HOST:PORT,…",
+    default="",
+    callback=lambda _context, _option, text: [parse_address("--metrics", one) for one in text.split(",") if one],
+    help="The addresses of `serve --metrics`, for the requests and bytes of all clients. "
+    "Without them, only the members of groups are known.",
+)
+
+
+@click.command()
+@click.option(
+    "--interval", type=click.FloatRange(0.1, 3600), default=5.0, show_default=True, help="Seconds between two readings."
+)
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@metrics_option
+@cluster_options
+def top(*, cluster: Cluster, interval: float, metrics: list[tuple[str, int]], as_json: bool) -> None:
+    """Show the brokers, the busiest topics and clients, and the lag of the groups.
+
+    A terminal is updated until Ctrl-C. A pipe gets the rows once, and each row begins with its kind.
+    """
+    from tautolog.cli.reading.overview import Reader
+
+    with contextlib.closing(Reader(cluster, metrics)) as reader:
+        summary = reader.read().summary
+        if sys.stdout.isatty() and not as_json:
+            _follow(reader, summary, interval)
+            return
+        threading.Event().wait(interval)
+        summary = _ordered(reader.read().summary)
+    if as_json:
+        printing.show_json(summary)
+        return
+    for name, fields in TABLES.items():
+        printing.show(fields, ([fields[0], *(_plain(row[field]) for field in fields)] for row in summary[name]))
+    for problem in summary["problems"]:
+        click.echo(f"tautolog: {problem}", err=True)
+
+
+def _follow(reader: Reader, summary: Row, interval: float) -> None:
+    from rich.live import Live
+
+    pause = min(1.0, interval)  # the first rates come early
+    with contextlib.suppress(KeyboardInterrupt), Live(auto_refresh=False, screen=True) as live:
+        while True:
+            live.update(drawn(summary, live.console.height), refresh=True)
+            threading.Event().wait(pause)
+            pause = interval
+            try:
+                summary = reader.read().summary
+            except Failed as error:
+                summary = summary | {"problems": ["the numbers are old", error.message]}
+
+
+def _ordered(summary: Row) -> Row:
+    topics = sorted(summary["topics"], key=lambda row: (-(row["rate"] or 0), -(row["bytes"] or 0)))
+    return summary | {"topics": topics, "groups": sorted(summary["groups"], key=lambda row: -(row["lag"] or 0))}
+
+
+def drawn(summary: Row, height: int) -> Group:
+    """All tables, in at most `height` lines. Short tables leave their lines to the long ones."""
+    from rich.console import Group
+    from rich.text import Text
+
+    summary = _ordered(summary)
+    problems = "; ".join(summary["problems"])
+    state = (problems, "bold red") if problems else ("all replicas in sync", "green")
+    parts: list[Text | Table] = [Text.assemble(f"cluster {summary['cluster_id']}: ", state, no_wrap=True)]
+    free, shown = height - 1 - 2 * len(TABLES), {}
+    for done, name in enumerate(sorted(TABLES, key=lambda name: len(summary[name]))):
+        shown[name] = min(len(summary[name]), max(1, free // (len(TABLES) - done)))
+        free -= shown[name]
+    for name, fields in TABLES.items():
+        parts += Text(), _table(fields, summary[name], shown[name])
+    return Group(*parts)
+
+
+def _table(fields: tuple[str, ...], rows: list[Row], shown: int) -> Table:
+    from rich.table import Table
+    from rich.text import Text
+
+    table = Table(box=None, pad_edge=False, header_style="bold reverse", expand=True)
+    table.add_column(fields[0] + (f" ({shown} of {len(rows)})" if shown < len(rows) else ""), ratio=1, no_wrap=True)
+    for field in fields[1:]:
+        table.add_column(TITLES.get(field, field), justify="left" if field in TEXTS else "right", no_wrap=True)
+    for row in rows[:shown]:
+        troubled = row.get("state") == "down" or row.get("unhealthy")
+        table.add_row(*(Text(_cell(field, row[field])) for field in fields), style="red" if troubled else None)
+    return table
+
+
+def _cell(field: str, value: Any) -> str:
+    from rich.filesize import decimal
+
+    if value is None:
+        return printing.NOTHING
+    if field in TEXTS:
+        return str(_plain(value))
+    return decimal(round(value)) if field.startswith("bytes") else f"{round(value, 1 if value < 10 else None):,}"
+
+
+def _plain(value: Any) -> Any:
+    r"""Round a rate. Escape the control characters in a name, because any client can choose it.
+
+    >>> print(_plain("a\x1b[2J\tb"), _plain(1.26))
+    a\x1b[2J\tb 1.3
+    """
+    if isinstance(value, str):
+        return "".join(sign if sign.isprintable() else repr(sign)[1:-1] for sign in value)
+    return round(value, 1) if isinstance(value, float) else value

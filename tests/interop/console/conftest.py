@@ -1,0 +1,30 @@
+"""One broker with a console, and some records that a hostile producer could write."""
+
+import pytest
+
+from support.observed import ATTACK, DEAD, commit, console_url, write
+from support.raw_client import RawClient
+from tautolog.core.records.record import Record
+
+
+@pytest.fixture(scope="session")
+def served(serve_session):
+    settings = {f"{name}.num.partitions": "1" for name in ("offsets.topic", "transaction.state.log")}
+    settings["log.retention.ms"] = "-1"  # the records have times in 1970
+    broker = serve_session(settings, arguments=("--metrics=127.0.0.1:0", "--console=127.0.0.1:0", "--console-write"))
+    attack = ATTACK.encode()
+    with RawClient(broker.address) as client:
+        for name in ("orders", "orders.dead", "returned"):
+            client.create(name)
+        values = [b"\xff\x00", None, b"[" * 3000 + b"]" * 3000, "€".encode() * 50_000, attack]
+        headers = [(ATTACK, attack), *DEAD, ("__dlq.errors.offset", b"9" * 5000)]
+        write(client, "orders", [Record(0, 5, attack, value, headers) for value in values])
+        write(client, "orders", [Record(0, 6, b"big", b'{"id":9007199254740993,"a":[]}')])
+        write(client, "orders.dead", [Record(0, 7, b"k", b"x" * 100_000, [*DEAD, ("nothing", None)])])
+        commit(client, ATTACK, "orders", {0: 2})
+    return broker
+
+
+@pytest.fixture(scope="session")
+def url(served):
+    return console_url(served)

@@ -1,0 +1,145 @@
+"""The data of the console and of `tautolog top`, and who may read it."""
+
+import json
+import os
+import signal
+import socket
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from rich.console import Console
+
+from support.observed import ATTACK, ask, console_url, get, metrics_urls, scrape
+from support.raw_client import RawClient
+from support.served import wait_for
+from tautolog.cli import top
+from tautolog.cli.console.access import Access
+from tautolog.cli.console.application import Application
+from tautolog.cli.console.watch import Watch
+from tautolog.cli.main import tautolog
+from tautolog.cli.reading.overview import Reader
+from tautolog.cli.remote import Cluster
+from tautolog.core.records.record import records
+from tautolog.web import WebServer
+
+
+def test_top_shows_topics_lag_and_clients(served):
+    metrics = metrics_urls(served)[0].removeprefix("http://")
+    command = ["top", "--bootstrap", served.bootstrap, "--interval", "0.1", "--metrics", metrics]
+    summary = json.loads(CliRunner().invoke(tautolog, [*command, "--json"]).stdout)
+    assert [(row["records"], row["rate"]) for row in summary["topics"] if row["topic"] == "orders"] == [(6, 0)]
+    assert [row["lag"] for row in summary["groups"] if row["group"] == ATTACK] == [4]
+    assert any(row["client"] == "tautolog" and row["bytes_out"] > 0 for row in summary["clients"])
+    terminal = Console(width=200, color_system=None)
+    with terminal.capture() as captured:
+        terminal.print(top.drawn(summary | {"topics": summary["topics"] * 100}, 24))
+    assert captured.get().count("\n") == 24
+    for text in (captured.get(), CliRunner().invoke(tautolog, command, color=True).stdout):
+        assert "onerror" in text
+        assert "\x1b" not in text
+
+
+def test_large_values_are_cut_between_characters(url):
+    (record,) = ask(url, "records", topic="orders", text="€")[1]["records"]
+    assert (record["cut"], record["size"], set(record["value"])) == (True, 150_000, {"€"})
+
+
+def test_redrive_sends_the_whole_message_or_nothing(served, url):
+    with RawClient(served.address) as client:
+        before = client.end_offset("returned")
+        assert ask(url, "redrive", topic="orders.dead", places=[[0, 0], [0, 1]])[0] == 502
+        assert ask(url, "redrive", topic="orders.dead", places=[[0, 0]]) == (200, {"sent": {"returned": 1}})
+        assert [record.value for record in records(client.fetch("returned", before).records)] == [b"x" * 100_000]
+
+
+@pytest.mark.parametrize("method", ["state", "records", "redrive", "workers"])
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"Content-Type": "text/plain"},
+        {"Origin": "http://evil.test"},
+        {"Origin": "null"},
+        {"Host": "evil.test:80", "Origin": "http://evil.test:80"},
+        {"Host": "127.0.0.1.evil.test"},
+    ],
+)
+def test_other_sites_are_refused(url, method, headers):
+    assert ask(url, method, headers, topic="orders.dead", places=[[0, 0]])[0] == 403
+
+
+@pytest.mark.parametrize(("host", "has_login"), [("0.0.0.0", False), ("127.0.0.1", True)])
+def test_token_is_needed_and_does_not_allow_writes(served, host, has_login):
+    cluster, access = Cluster(served.bootstrap, {}), Access(host, None, has_login=has_login)
+    application = Application(cluster, Watch(Reader(cluster)), access, None, write=False)
+    with WebServer("127.0.0.1", 0) as server, server.serving(application):
+        link = access.link(server.url)
+        assert [ask(one, "state")[0] for one in (f"{server.url}/", f"{server.url}/#token=é", link)] == [401, 401, 200]
+        assert ask(link, "redrive", topic="orders.dead", places=[[0, 0]])[0] == 403
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        {"topic": 1},
+        {"start": "soon"},
+        {"start": "9" * 30},
+        {"partition": -1},
+        {"left": [[0, 1]]},
+        {"left": [[0, 0, "1"]]},
+    ],
+)
+def test_invalid_searches_are_refused(url, body):
+    assert ask(url, "records", **{"topic": "orders"} | body)[0] == 400
+
+
+def test_search_creates_no_topic(served, url):
+    assert "does not exist" in ask(url, "records", topic="missing")[1]["error"]
+    with RawClient(served.address) as client:
+        assert client.create("missing") == 0
+
+
+def test_only_the_files_of_the_page_are_served(url):
+    assert "default-src 'none'" in get(url)[2]["Content-Security-Policy"]
+    assert get(f"{url}../access.py")[0] == 404
+
+
+def children(pid):
+    return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text("ascii").split()]
+
+
+@pytest.mark.nightly
+def test_broker_does_not_depend_on_its_console_and_the_console_ends_with_it(serve):
+    broker = serve(arguments=("--console=127.0.0.1:0",))
+    port = int(console_url(broker).rpartition(":")[2].rstrip("/"))
+    broker.kill()
+
+    def closed():
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port))
+
+    wait_for(closed)
+    (console,) = children(broker.restart().pid)
+    os.kill(console, signal.SIGSTOP)
+    with RawClient(broker.address) as client:
+        assert client.create("still") == 0
+    assert broker.stop() == 0
+
+
+@pytest.mark.nightly
+def test_failures_of_a_cluster_are_visible(serve):
+    cluster = serve(arguments=("--brokers=3", "--metrics=127.0.0.1:0", "--console=127.0.0.1:0"))
+    url = console_url(cluster)
+    first, second, _ = (cluster.log_text().split(f"node {n}: metrics at ")[1].split("/metrics")[0] for n in (1, 2, 3))
+    CliRunner().invoke(tautolog, ["topic", "create", "t", "--partitions", "3", "--bootstrap", cluster.bootstrap])
+    brokers = children(cluster.pid)
+    os.kill(brokers[2], signal.SIGKILL)
+    expected = {"broker 3 is down", "3 under-replicated partitions"}
+    wait_for(lambda: expected <= set(ask(url, "state")[1].get("reading", {}).get("problems", ())))
+    for name in ("underreplicatedpartitions", "isrshrinks_total"):
+        key = (f"kafka_server_replicamanager_{name}",)
+        wait_for(lambda key=key: scrape(first)[key] + scrape(second)[key] == 3)
+    assert get(f"{first}/ready")[0] == 200
+    os.kill(brokers[1], signal.SIGKILL)
+    wait_for(lambda: get(f"{first}/ready")[0] == 503)
+    assert get(f"{first}/health")[0] == 200

@@ -1,0 +1,59 @@
+"""The times of requests and the lines about slow ones, with a clock that the test moves."""
+
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from tautolog.core.node import Peer, Request
+from tautolog.net import meter
+from tautolog.net.answers import OpenRequest
+
+PRODUCE, FETCH = 0, 1
+
+
+@pytest.fixture
+def lab(monkeypatch):
+    def receive(_now, _peer, request):
+        lab.ms += request.body
+
+    def request(key, local=0, remote=0, sync=0, client="c"):
+        token = OpenRequest(Mock(), key, 0, 0)
+        lab.meter.receive(None, Peer(1, "/host"), Request(key, 0, client, local, token), 10)
+        lab.ms += remote
+        token.decide()
+        lab.ms += sync
+        token.answer(None)
+
+    lab = SimpleNamespace(ms=0, meter=meter.Meter(receive, slow_ms=20), request=request)
+    monkeypatch.setattr(meter, "perf_counter", lambda: lab.ms / 1000)
+    return lab
+
+
+def test_slow_request_is_named_with_its_parts(lab, caplog):
+    lab.request(PRODUCE, 1, 2, 3)
+    lab.request(FETCH, 1, 500)
+    lab.request(PRODUCE, 1, 20, 300, "a\nb")
+    assert caplog.messages == [
+        r"slow request: Produce of 'a\nb' at host took 321.0 ms (local 1.0, remote 20.0, sync 300.0)"
+    ]
+    counts = lab.meter.times[PRODUCE].counts
+    assert [bound for bound, count in zip(meter.BUCKETS_MS, counts, strict=False) if count] == [10, 500]
+
+
+def test_lines_are_limited(lab, caplog):
+    for local in [*[30] * 15, 1000]:
+        lab.request(FETCH, local)
+    assert len(caplog.messages) == meter.MOST_LINES + 1
+    assert caplog.messages[-1].endswith("5 earlier ones were not logged")
+
+
+def test_clients_are_limited_and_idle_ones_are_forgotten(lab, monkeypatch):
+    monkeypatch.setattr(meter, "MOST_CLIENTS", 2)
+    for name in ("a", None, "b", "c", None):
+        lab.request(PRODUCE, client=name)
+    assert {name: one.bytes_in for name, one in lab.meter.clients.items()} == {"a": 10, "": 20, meter.OTHERS: 20}
+    lab.meter.forget_idle_clients()
+    lab.request(PRODUCE, client="a")
+    lab.meter.forget_idle_clients()
+    assert list(lab.meter.clients) == ["a"]
