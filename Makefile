@@ -34,6 +34,7 @@ bench: $(READY)
 	@$(INSTALL) --group peers
 	@$(BIN)/python -m benchmarks
 	@$(BIN)/python -m benchmarks.cluster
+	@$(BIN)/python -m benchmarks.metrics
 	@$(BIN)/python -m benchmarks.simulated
 	@$(BIN)/python -m benchmarks.simulators
 

@@ -10,20 +10,21 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
 from tautolog.core.broker import Broker
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.consumer_member import Place
+from tautolog.core.groups.share_group import ShareGroup
 from tautolog.core.metadata.publisher import Changes
 from tautolog.core.ports import Instant
 from tautolog.core.traffic import Traffic
 from tautolog.net.meter import Meter
 from tautolog.net.node import Driver
 
-LEADERS_S: Final = 2.0
+LEADERS_S: Final = 1.5
 """How long the lag waits for the end offsets from other brokers."""
 _REPLICAS: Final = "kafka_server_replicamanager_"
 _CONTROLLER: Final = "kafka_controller_kafkacontroller_"
@@ -174,21 +175,34 @@ class Metrics:
             for group, topic, index, offset in offsets
             if (ids[topic], index) in ends
         ]
+        shared = [group for group in self._broker.groups.groups.values() if isinstance(group, ShareGroup)]
+        for rows in await asyncio.gather(*map(self._share_lags, shared)):
+            lags += rows
         labels = ["consumergroup", "topic", "partition"]
         return [
             Family("kafka_consumergroup_current_offset", "The committed offset of a group.", labels, offsets),
-            Family("kafka_consumergroup_lag", "Records after the committed offset of a group.", labels, lags),
+            Family("kafka_consumergroup_lag", "Records that a group has not committed or finished.", labels, lags),
         ]
 
     async def _ends(self, places: set[Place]) -> dict[Place, int]:
         """Ask one leader for its high watermarks."""
-        answer: asyncio.Future[dict[Place, int | ErrorCode]] = asyncio.get_running_loop().create_future()
-
-        def ask(now: Instant) -> None:
-            self._broker.now = now
-            self._broker.groups.share_offsets.find_ends(list(places), answer.set_result)
-
-        self._driver.step(ask)
-        await asyncio.wait([answer], timeout=LEADERS_S)
-        ends = answer.result() if answer.done() else {}
+        ends = await self._ask(self._broker.groups.share_offsets.find_ends, list(places))
         return {place: end for place, end in ends.items() if not isinstance(end, ErrorCode)}
+
+    async def _share_lags(self, group: ShareGroup) -> list[tuple[str, str, int, int]]:
+        """The unfinished records of a share group, in each partition."""
+        names, places = dict(group.partitions.names), list(group.partitions.initialized)
+        starts = await self._ask(self._broker.groups.share_offsets.describe, group.group_id, places) if places else {}
+        return [(group.group_id, names[at[0]], at[1], start.lag) for at, start in starts.items() if start.lag >= 0]
+
+    async def _ask(self, question: Callable[..., None], *arguments: Any) -> dict[Place, Any]:
+        """Call a function of the core whose last argument gets the answer. The answer is empty after `LEADERS_S`."""
+        answer: asyncio.Future[dict[Place, Any]] = asyncio.get_running_loop().create_future()
+
+        def step(now: Instant) -> None:
+            self._broker.now = now
+            question(*arguments, answer.set_result)
+
+        self._driver.step(step)
+        await asyncio.wait([answer], timeout=LEADERS_S)
+        return answer.result() if answer.done() else {}

@@ -55,6 +55,23 @@ def test_counts_are_exact(served, url):
     assert found["kafka_network_requestmetrics_totaltimems_count", "FetchConsumer"] == 2
 
 
+@pytest.mark.nightly
+def test_share_groups_have_a_lag(serve):
+    from confluent_kafka import ShareConsumer
+
+    broker = serve(arguments=("--metrics=127.0.0.1:0",))
+    (url,), lag = metrics_urls(broker), ("kafka_consumergroup_lag", "g", "0", "jobs")
+    config = {"bootstrap.servers": broker.bootstrap, "group.id": "g", "share.acknowledgement.mode": "explicit"}
+    with RawClient(broker.address) as client, contextlib.closing(ShareConsumer(config)) as member:
+        client.create("jobs")
+        member.subscribe(["jobs"])
+        wait_for(lambda: not member.poll(0.2) and lag in scrape(url))
+        client.produce("jobs", [b"a", b"b"])
+        wait_for(lambda: member.poll(0.2))
+        found = scrape(url)
+    assert (found[lag], found[f"{TOPICS}messagesout_total", "jobs"]) == (2, 2)
+
+
 def test_health_checks_pass_beside_silent_and_invalid_peers(served, url):
     address = "127.0.0.1", int(url.rpartition(":")[2])
     with contextlib.ExitStack() as stack:
