@@ -133,7 +133,10 @@ def _replace(undo: ExitStack, where: Any, name: str, value: Any) -> None:
 def replace_everywhere(undo: ExitStack, substitutes: dict[int, Any]) -> None:
     """Replace values in all modules that have imported them. The keys are their ids."""
     for module in list(sys.modules.values()):
-        for name, value in list(getattr(module, "__dict__", {}).items()):
+        names = getattr(module, "__dict__", {})
+        if substitutes.keys().isdisjoint(map(id, names.values())):
+            continue  # true for nearly all modules, and several times as fast as the loop
+        for name, value in list(names.items()):
             if id(value) in substitutes:
                 _replace(undo, module, name, substitutes[id(value)])
 

@@ -48,19 +48,7 @@ class Scheduler:
 
     def step(self) -> bool:
         """Run the next event. Return False if there is none."""
-        if not self._heap:
-            return False
-        time_ns, _, action, argument = heappop(self._heap)
-        if time_ns == self.now_ns:
-            self._same += 1
-            if self._same > _LIVELOCK:
-                raise InvariantBroken(f"time stands still at {time_ns} ns: {_LIVELOCK} events without progress")
-        else:
-            self._same = 0
-            self.now_ns = time_ns
-        self.executed += 1
-        action(argument)
-        return True
+        return bool(self._heap) and self.run_until(self._heap[0][0], lambda: True)
 
     def run_until(self, time_ns: int, stop: Callable[[], bool] | None = None) -> bool:
         """Run all events up to and including `time_ns`, or until `stop()` returns True after an event.
@@ -69,7 +57,16 @@ class Scheduler:
         """
         heap = self._heap
         while heap and heap[0][0] <= time_ns:
-            self.step()
+            at_ns, _, action, argument = heappop(heap)
+            if at_ns == self.now_ns:
+                self._same += 1
+                if self._same > _LIVELOCK:
+                    raise InvariantBroken(f"time stands still at {at_ns} ns: {_LIVELOCK} events without progress")
+            else:
+                self._same = 0
+                self.now_ns = at_ns
+            self.executed += 1
+            action(argument)
             if stop is not None and stop():
                 return True
         self.now_ns = max(self.now_ns, time_ns)

@@ -106,12 +106,13 @@ def run(test: Test, settings: Settings, seed: int, plan: Sequence[Fault] | None 
     refuse(world)
     gc.disable()
     main.start()
+    assert main.main is not None
     try:
-        if not world.run_for(int(settings.limit_seconds * 1000), lambda: main.main is not None and main.main.done()):
+        if not world.run_for(int(settings.limit_seconds * 1000), main.main.done):
             error = TimeLimit(
                 f"the test did not end within {settings.limit_seconds:g} simulated seconds; {_waits(main)}"
             )
-        elif main.main is not None:
+        else:
             world.run_for(0)  # raises `CannotSimulate`, even if a library has caught it
             error = main.main.exception()
     except (NodeFailed, CannotSimulate) as failure:
