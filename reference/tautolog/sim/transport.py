@@ -122,6 +122,19 @@ class SimServer(asyncio.AbstractServer):
             self._closed.set_result(None)
             self.release()
 
+    def close_clients(self) -> None:
+        """Close the connections that this server has accepted."""
+        for transport in self._clients():
+            transport.close()
+
+    def abort_clients(self) -> None:
+        """End the connections that this server has accepted at once."""
+        for transport in self._clients():
+            transport.abort()
+
+    def _clients(self) -> list[SimTransport]:
+        return [one for one in self.loop.transports if one.opening is None and one.address[1] == self.port]
+
     def release(self) -> None:
         """Free the port."""
         self._serving = False

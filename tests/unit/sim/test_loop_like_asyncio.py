@@ -4,6 +4,7 @@ import asyncio
 import contextvars
 import os
 import signal
+import sys
 from functools import partial
 
 import pytest
@@ -242,6 +243,23 @@ async def streams_carry_lines_both_ways_and_end(send):
         writer.close()
         await writer.wait_closed()
     return seen
+
+
+async def server_closes_its_clients(send):
+    accepted = asyncio.Queue()
+    seen = []
+    async with await asyncio.start_server(lambda _, writer: accepted.put_nowait(writer), HOST, 0) as server:
+        for end in (server.close_clients, server.abort_clients):
+            reader, writer = await asyncio.open_connection(*server.sockets[0].getsockname())
+            other = await accepted.get()
+            end()
+            seen += [await reader.read(), other.is_closing(), writer.is_closing()]
+            writer.close()
+    return seen
+
+
+if sys.version_info >= (3, 13):
+    program(server_closes_its_clients)
 
 
 @program
