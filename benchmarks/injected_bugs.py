@@ -1,6 +1,6 @@
 """Measures how many injected bugs the simulator finds, and how fast: `python -m benchmarks.injected_bugs [--minutes N] [BUG ...]`.
 
-For each bug, the seeds 0, 1, 2, … run with the profiles of one broker and of a cluster in turn, until a run is violated.
+For each bug, the seeds 0, 1, 2, … run with profiles of one broker and of a cluster, until a run is violated. Each profile gets the same time.
 The exit code is 1 if less than 95 % of the bugs are found, or if the median needs more than 60 seconds of CPU time.
 """
 
@@ -20,22 +20,22 @@ from tautolog.campaign.run import run_seed
 from tautolog_checkers import Outcome
 
 BUGS = (*servers.BUGS, *brokers.BUGS, *replicas.BUGS, *clients.BUGS)
-CAMPAIGN = ("default", "cluster", "power-cut", "process")
+CAMPAIGN = ("small", "small-cluster", "default", "power-cut")
 
 
 def seconds_to_find(bug: Bug, most: float) -> float | None:
     """Return the CPU time until a run is violated, or None if none is violated within `most` seconds."""
-    began = time.process_time()
+    spent = dict.fromkeys(CAMPAIGN, 0.0)
+    seeds = {name: count() for name in CAMPAIGN}
     with pytest.MonkeyPatch.context() as patch:
         bug.inject(patch)
-        for seed in count():
-            for name in CAMPAIGN:
-                outcome = run_seed(seed, PROFILES[name]).outcome
-                spent = time.process_time() - began
-                if outcome is Outcome.VIOLATED:
-                    return spent
-                if spent > most:
-                    return None
+        while sum(spent.values()) <= most:
+            name = min(spent, key=spent.get)
+            began = time.process_time()
+            outcome = run_seed(next(seeds[name]), PROFILES[name]).outcome
+            spent[name] += time.process_time() - began
+            if outcome is Outcome.VIOLATED:
+                return sum(spent.values())
     return None
 
 

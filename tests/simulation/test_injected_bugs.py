@@ -13,7 +13,6 @@ from tautolog_checkers import Outcome
 BUGS = [
     pytest.param(bug, id=bug.name, marks=pytest.mark.nightly if bug.slow else ())
     for bug in (*servers.BUGS, *brokers.BUGS, *replicas.BUGS, *clients.BUGS)
-    if bug.seed is not None
 ]
 
 

@@ -7,7 +7,6 @@
 * The coordinator of a group has the offsets that are in the log. Together with the other invariants, this means that
   no committed offset is lost.
 * In a consumer group of KIP-848, a partition has one owner. The next one gets it only when it was released.
-* Such a group accepts a commit only from the member that has the partition (`only_owners_commit`).
 
 `Invariants.check` raises `BrokenInvariant`. It reads the brokers' memory and disks, and changes nothing. It reads each record once
 at each broker, and again after a change of the leader.
@@ -17,12 +16,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import ExitStack
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 import attrs
 
 from tautolog.core.broker import Broker
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.consumer_group import ConsumerGroup
 from tautolog.core.groups.records import OffsetKey, read_key, read_offset
 from tautolog.core.journal import Replay
@@ -73,28 +71,8 @@ class Checked:
     groups: dict[int, Offsets] = attrs.field(factory=dict)
 
 
-def only_owners_commit(broker: Broker) -> None:
-    """Check each commit that this broker accepts from now on (`no_zombie_commits` in the model)."""
-    offsets = broker.groups.offsets
-    check_commit = offsets.check_commit
-
-    def checked(version: int, group_id: str, epoch: int, member_id: str, *others: Any) -> ErrorCode:
-        error = check_commit(version, group_id, epoch, member_id, *others)
-        group = broker.groups.groups.get(group_id)
-        if error or not isinstance(group, ConsumerGroup) or member_id not in group.assignments:
-            return error
-        current = group.assignments[member_id]
-        for place in others[-1]:
-            if place not in current.assigned and place not in current.revoking:
-                name = _name(broker, place)
-                text = f"group {group_id} accepts a commit of {member_id} for {name}, which this member does not have"
-                raise BrokenInvariant(broker.node_id, text)
-        return error
-
-    vars(offsets).update(check_commit=checked)
-
-
-def _name(broker: Broker, place: Place) -> str:
+def partition_name(broker: Broker, place: Place) -> str:
+    """The name of a partition in a message."""
     topic = broker.image.by_id.get(place[0])
     return f"{place[0].hex() if topic is None else topic.name}-{place[1]}"
 
@@ -140,7 +118,7 @@ class Invariants:
                 for place in (*current.assigned, *current.revoking):
                     other = owners.setdefault(place, member_id)
                     if other != member_id:
-                        text = f"group {group.group_id}: {_name(broker, place)} has two owners, {other} and {member_id}"
+                        text = f"group {group.group_id}: {partition_name(broker, place)} has two owners, {other} and {member_id}"
                         raise BrokenInvariant(broker.node_id, text)
 
     def _check_partitions(self, checked: Checked) -> None:

@@ -2,7 +2,8 @@
 
 A run has three phases. First, the topics are created without faults. Then the workload runs with the faults of the plan. At last
 all faults end, no new records are sent, and the clients must finish within a limit of virtual time: each send has a result, each
-group has processed and committed everything, and a final reader reads all records again. Then the checkers read the history.
+group has processed and committed everything, a final reader reads all records again, and all replicas are in sync. Then the checkers read
+the history.
 """
 
 from __future__ import annotations
@@ -18,9 +19,10 @@ import attrs
 from tautolog import __version__
 from tautolog.campaign.applications import FinalReader, MemberApplication, SharedState
 from tautolog.campaign.faults import Nemesis, draw_plan
-from tautolog.campaign.invariants import BrokenInvariant, Invariants, only_owners_commit
+from tautolog.campaign.invariants import BrokenInvariant, Invariants
 from tautolog.campaign.profiles import Profile
 from tautolog.campaign.recorder import Recorder
+from tautolog.campaign.step_invariants import with_checked_steps
 from tautolog.campaign.traces.traces import Traces
 from tautolog.campaign.transactional import COPIED, CopyingApplication
 from tautolog.campaign.workload import Participants
@@ -117,7 +119,7 @@ class Run:
         self.fsync = fsync
         self.without = tuple(sorted(without))
         self.reached: set[Situation] = set()
-        make_broker = _checking(
+        make_broker = with_checked_steps(
             partial(make_broker, without=frozenset(map(Protection, self.without)), reached=self.reached)
         )
         self.world = World(choices)
@@ -254,6 +256,8 @@ class Run:
         waiting = (
             [] if rested else self._senders_rest() + self._brokers_behind() + self._copiers_rest() + self._groups_rest()
         )
+        if rested and not self._wait(self._replicas_behind):
+            waiting += self._replicas_behind()
         if not application.done:
             waiting.append("the last read")
         if not self.nemesis.plan:
@@ -281,6 +285,20 @@ class Run:
         }
         latest = max(known.values())
         return [f"{name}: metadata up to {end} of {latest}" for name, end in known.items() if end < latest]
+
+    def _replicas_behind(self) -> list[str]:
+        """The replicas that are not in sync again, and the brokers that still run after a failed sync."""
+        waiting = []
+        for process in self.participants.brokers:
+            if process.node is None or process.disk.lost_a_sync:
+                waiting.append(f"{process.name} has not started again")
+                continue
+            waiting += [
+                f"{process.name}: {topic}-{index} is not in sync"
+                for topic, index in process.node.replicas.partitions
+                if process.node.node_id not in process.node.image.partition(topic, index).isr
+            ]
+        return waiting
 
     def _senders_rest(self) -> list[str]:
         """The producers with sends that have no result, or that may still arrive on an old connection."""
@@ -369,17 +387,6 @@ class Run:
             ),
             traces={} if self._traces is None else self._traces.files(),
         )
-
-
-def _checking(make_broker: Callable[..., Any]) -> Callable[..., Any]:
-    """Brokers whose accepted commits are checked."""
-
-    def make(*arguments: Any, **options: Any) -> Any:
-        broker = make_broker(*arguments, **options)
-        only_owners_commit(broker)
-        return broker
-
-    return make
 
 
 class RunFailed(Exception):  # noqa: N818  # it is a bug, not an error of the caller

@@ -381,6 +381,10 @@ class SimDisk:
         """The sum of all files' lengths."""
         return self._used
 
+    def durable_files(self, folder: str) -> dict[str, bytes]:
+        """The paths and the bytes in a top-level folder that every power cut leaves."""
+        return {path: bytes(file.durable) for path, file in self._durable_names.items() if _within(folder, path)}
+
     def digest(self) -> str:
         """Return a SHA-256 hash of all names and of the bytes that a reader sees."""
         total = sha256()

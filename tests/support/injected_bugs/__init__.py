@@ -9,13 +9,13 @@ import pytest
 class Bug(NamedTuple):
     """One bug.
 
-    `profile` and `seed` find it. `seed` is None if only a long campaign can find it. The checkers report one of `anomalies`; an empty
+    `profile` and `seed` find it. The checkers report one of `anomalies`; an empty
     collection stands for any violation. `slow` says that the run needs more than 10 seconds.
     """
 
     inject: Callable[[pytest.MonkeyPatch], None]
     profile: str
-    seed: int | None
+    seed: int
     anomalies: Collection[str] = ()
     slow: bool = False
 

@@ -85,6 +85,6 @@ BUGS = [
     Bug(leader_epoch_is_not_recorded, "cluster", 0, {"unconverged"}, slow=True),
     Bug(fetcher_gives_up_after_a_lost_connection, "cluster", 14, {"unconverged", "unseen", "vanished"}, slow=True),
     Bug(follower_is_not_told_of_new_records, "cluster", 0, {"unconverged"}, slow=True),
-    Bug(controller_counts_records_that_it_has_not_synced, "cluster", None),
-    Bug(commit_of_offsets_does_not_wait_for_followers, "cluster", None),
+    Bug(controller_counts_records_that_it_has_not_synced, "small-cluster", 0, {"broker-failed"}),
+    Bug(commit_of_offsets_does_not_wait_for_followers, "small-cluster", 0, {"broker-failed"}),
 ]

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from support.cluster_world import ClusterWorld
-from tautolog.campaign.invariants import BrokenInvariant, only_owners_commit
+from tautolog.campaign.invariants import BrokenInvariant
+from tautolog.campaign.step_invariants import only_owners_commit
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
