@@ -47,6 +47,7 @@ def backup(topic: str, file: str, *, cluster: Cluster) -> None:
 
     The backup has all records that are committed when it begins, with their keys, headers, timestamps and partitions.
     """
+    cluster.ignore("auto.offset.reset", "group.id", "isolation.level")
     with _output(file) as out:
         with cluster.admin() as admin:
             header, starts, ends = _describe(admin, cluster, topic)
@@ -177,6 +178,7 @@ def restore(
             f"{name} is complete: topic {saved.topic}, {printing.count(saved.partitions, 'partition')}, {records}"
         )
         return
+    cluster.ignore("acks", "batch.size", "enable.idempotence")
     topic = topic or saved.topic
     wanted = {key: value for key, value in saved.configs.items() if key not in dropped} | changes
     shape = saved.partitions, replication_factor or saved.replication_factor

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from tautolog.testing.chaos import Chaos
 
 BROKERS: Final = 3
+OWN_CONFIGS: Final = ("acks", "auto.offset.reset", "client.id", "enable.auto.commit", "group.id", "group.instance.id")
 
 
 class Workload(NamedTuple):
@@ -80,6 +81,7 @@ def record(
     if out.suffix != ".jsonl":
         raise Usage(f"--out {out}: the name of a history must end in .jsonl")
     if not faults:
+        cluster.ignore(*OWN_CONFIGS)
         with cluster.admin():  # a wrong address must not replace an earlier history
             pass
     try:

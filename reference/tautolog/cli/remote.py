@@ -127,6 +127,13 @@ class Cluster:
     def __str__(self) -> str:
         return self.name
 
+    def ignore(self, *names: str) -> None:
+        """Leave out client configs that would make this command wrong, and say so. A file of an application may have them."""
+        for name in list(self.properties):
+            if name.replace("_", ".") in names:
+                del self.properties[name]
+                click.echo(f"tautolog: {name} is ignored, because this command chooses it", err=True)
+
     @contextmanager
     def admin(self, **config: Any) -> Iterator[KafkaAdminClient]:
         """Open an admin client and close it at the end."""

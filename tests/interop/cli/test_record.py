@@ -35,8 +35,10 @@ def before_the_last_read(monkeypatch, action):
 
 
 def test_healthy_cluster_holds_and_keeps_no_topic(broker, tmp_path):
-    code, result = record(tmp_path, "--bootstrap", broker.bootstrap, *SMALL)
+    (config := tmp_path / "client.properties").write_text("group.id=billing\nclient.id=billing\n")
+    code, result = record(tmp_path, "--bootstrap", broker.bootstrap, "--command-config", config, *SMALL)
     assert code == 0, result
+    assert "billing" not in (tmp_path / "history.jsonl").read_text()
     assert result["counts"]["polled"] >= result["counts"]["acknowledged"] > 0
     assert {"send", "poll", "assigned", "commit", "committed", "final-read"} <= {e["f"] for e in events(tmp_path)}
     assert result["topic"] not in command("topic", "list", "--bootstrap", broker.bootstrap)[1]
