@@ -87,6 +87,14 @@ OTHERS: dict[str, list[Other]] = {
         Other("Fetch, at the size limit", "ends with a whole batch", "cuts the last batch, and clients drop the rest"),
         Other("The disk is full", "KAFKA_STORAGE_ERROR for Produce; everything else works", "the broker stops"),
     ],
+    "Logins": [
+        Other("Anonymous clients of a cluster with users", "need `allow.anonymous.listeners`", "are served"),
+        Other("The first user, if no client could connect afterwards", "POLICY_VIOLATION", "is created"),
+        Other("PLAIN without users in `sasl.jaas.config`", "accepts the SCRAM users", "accepts nobody"),
+        Other("A frame before the login", "has at most 64 KB", "has at most 512 KB by default"),
+        Other("A changed file with a certificate", "is used at once", "is used after a change of the config"),
+        Other("Rare attributes in a subject", "have a name, such as `emailAddress=`", "have a number and a hex value"),
+    ],
     "Consumer groups": [
         Other("The first FindCoordinator", "creates the offsets topic, then answers", "COORDINATOR_NOT_AVAILABLE once"),
         Other(

@@ -6,7 +6,9 @@ too. kafka-python and aiokafka have the same arguments for TLS and SASL, so one 
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,9 +17,12 @@ import click
 from tautolog.cli.config_files import read_settings
 from tautolog.cli.errors import Usage
 from tautolog.core.configs import definitions
+from tautolog.core.errors import ProtocolError
+from tautolog.core.security.scram import LoginError
 from tautolog.net.security.client import ClientSecurity
 from tautolog.net.security.settings import OAUTHBEARER, SettingsError
 
+_LARGEST_ANSWER: Final = 1024 * 1024
 _SECURITY: Final = ("security.", "ssl.", "sasl.")
 _OF_CLIENTS: Final = ("security.protocol", "sasl.mechanism", "sasl.username", "sasl.password", "ssl.key.location")
 """The security configs that a broker does not have."""
@@ -53,6 +58,30 @@ def split(properties: dict[str, str]) -> tuple[ClientSecurity | None, dict[str, 
     except SettingsError as error:
         raise Usage(str(error)) from None
     return security, others
+
+
+def try_login(security: ClientSecurity, connection: socket.socket, host: str) -> None:
+    """Use TLS and log in once, because kafka-python does not say why that fails. Raises `OSError` and `LoginError`."""
+    from tautolog.core.messages.api_versions import ApiVersionsRequest
+    from tautolog.wire.codec import API_VERSIONS, decode_response, encode_request
+
+    def ask(key: int, version: int, body: Any) -> Any:
+        connection.sendall(b"".join(encode_request(key, version, 0, "tautolog", body)))
+        size = min(int.from_bytes(answers.read(4)), _LARGEST_ANSWER)
+        try:
+            return decode_response(key, version, answers.read(size))[1]
+        except ProtocolError:
+            raise LoginError(
+                f"it does not accept security.protocol={security.protocol.name} from this client"
+            ) from None
+
+    if security.tls is not None:
+        connection = security.tls.wrap_socket(connection, server_hostname=host)
+    with connection, connection.makefile("rb") as answers, suppress(StopIteration):
+        ask(API_VERSIONS, 0, ApiVersionsRequest())  # in TLS 1.3, a broker refuses a certificate after the handshake
+        login, answer = security.login(), None
+        while True:
+            answer = ask(*login.send(answer))
 
 
 def unused(names: list[str]) -> None:

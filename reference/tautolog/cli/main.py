@@ -20,6 +20,7 @@ COMMANDS = {
     "top": ("top", "Show the busiest topics and clients, and the lag of groups."),
     "console": ("console", "Serve a web page with topics, records, groups and dead letters."),
     "topic": ("topic", "Create, list, describe, alter and delete topics."),
+    "user": ("user", "Add, list and delete users."),
     "produce": ("produce", "Write records to a topic."),
     "consume": ("consume", "Print the records of a topic."),
     "group": ("group", "List, describe, reset and delete consumer groups."),

@@ -26,7 +26,9 @@ import click
 from tautolog.cli import client_config
 from tautolog.cli.errors import Usage
 from tautolog.core.errors import ErrorCode
+from tautolog.core.security.scram import LoginError
 from tautolog.net.security import tls
+from tautolog.net.security.settings import SettingsError
 
 if TYPE_CHECKING:
     from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
@@ -205,7 +207,7 @@ class Cluster:
         return f"{self} refused {what}{because} ({name})"
 
     def _connect(self, client: Callable[..., Any], config: dict[str, Any]) -> Any:
-        from kafka.errors import KafkaConfigurationError, KafkaError, SaslAuthenticationFailedError
+        from kafka.errors import KafkaConfigurationError, KafkaError
 
         options = {
             "bootstrap_servers": [f"{host}:{port}" for host, port in self.addresses],
@@ -220,8 +222,6 @@ class Cluster:
             return client(**options)
         except (KafkaConfigurationError, AssertionError, ValueError) as error:
             raise Usage(f"the client refuses its configuration: {error}") from None
-        except SaslAuthenticationFailedError as error:
-            raise Failed(f"{self} refused the login: {str(error).rpartition('Error: ')[2]}") from None
         except (KafkaError, OSError):
             raise self._silent() from None
 
@@ -247,22 +247,19 @@ class Cluster:
 
         Fails at once, with the reason, if no address accepts a connection.
         """
-        reason = ""
+        reason = refusal = ""
         with ExitStack() as stack:
             asked: dict[socket.socket, str] = {}
             for host, port in self.addresses:
                 try:
                     connection = stack.enter_context(socket.create_connection((host, port), CONNECT_SECONDS))
-                    if self.security is not None and self.security.tls is not None:
-                        connection = stack.enter_context(
-                            self.security.tls.wrap_socket(connection, server_hostname=host)
-                        )
-                        connection.sendall(API_VERSIONS)
-                        connection.recv(1)  # in TLS 1.3, a broker refuses a certificate after the handshake
+                    if self.security is not None:
+                        connection.settimeout(ANSWER_SECONDS)
+                        client_config.try_login(self.security, connection, host)
                         return f"{host}:{port}"
                     connection.sendall(API_VERSIONS)
-                except ssl.SSLError as error:
-                    reason = tls.explain(error)
+                except (ssl.SSLError, LoginError, SettingsError) as error:
+                    refusal = f"cannot connect to {host}:{port}: {tls.explain(error) if isinstance(error, ssl.SSLError) else error}"
                     continue
                 except OSError as error:
                     reason = "no answer in time" if isinstance(error, TimeoutError) else error.strerror or str(error)
@@ -272,7 +269,7 @@ class Cluster:
                 if answered:
                     return asked[answered[0]]
             if not asked:
-                raise Failed(f"no broker can be reached at {self}: {reason[:1].lower()}{reason[1:]}")
+                raise Failed(refusal or f"no broker can be reached at {self}: {reason.lower()}")
             answered, _, _ = select.select(asked, [], [], ANSWER_SECONDS)
             if answered:
                 return asked[answered[0]]
@@ -281,7 +278,7 @@ class Cluster:
     def _silent(self) -> Failed:
         hint = "if it needs TLS or a login, use --command-config"
         if self.security is not None:
-            hint = "check security.protocol and sasl.mechanism"
+            hint = "check security.protocol"
         return Failed(f"{self} accepts connections but does not answer as a Kafka broker; {hint}")
 
 

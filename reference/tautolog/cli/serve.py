@@ -13,7 +13,7 @@ from tautolog.cli.errors import BUG, DONE, Usage
 from tautolog.cli.observing import Observing, observing_options
 
 if TYPE_CHECKING:
-    from tautolog.net.run import Options
+    from tautolog.net.run import ClientListener, Options
 
 DISK_FAILED = 74
 """The exit code after a disk error at the start or at a sync: EX_IOERR of sysexits.h."""
@@ -87,12 +87,10 @@ def serve(
         from tautolog.cli.main import main
         from tautolog.net.brokers import Plan, serve_all
 
-        if config is not None:
-            raise Usage("--brokers writes a configuration for each broker: use --set, not --config")
         complaint = BrokerConfig.check(settings)
         if complaint is not None:
             raise Usage(complaint)
-        host, port = parse_address("--listen", listen or "127.0.0.1:9092")
+        host, port = read_listeners(settings, listen, None)[0][0].address
         place = Path(data or "tautolog-data").absolute()
         given = tuple(filter(None, (racks or "").split(",")))
         addresses = tuple(parse_address("--advertise", one) for one in advertise.split(",")) if advertise else ()
@@ -161,16 +159,11 @@ def combine(settings: dict[str, str], data: Path | None, listen: str | None, adv
         raise Usage(f"log.dirs={configured}: only one directory is supported")
     roles = set(settings.get("process.roles", "broker,controller").replace(" ", "").split(","))
     clients = "broker" in roles
-    host, port = "127.0.0.1", 9092
     if listen and not clients:
         raise Usage("--listen is the address for clients, and a node with process.roles=controller serves none")
-    if listen:
-        host, port = parse_address("--listen", listen)
-    elif clients:
-        host, port = listener(settings, "listeners") or (host, port)
+    (first, *more), node_listener, node_listen = read_listeners(settings, listen, advertise, clients=clients)
     own = {"node.id", "listeners", "advertised.listeners", "log.dirs", "log.dir"}
     voters = read_voters(settings.get("controller.quorum.voters", ""))
-    node_listen = listener(settings, "listeners", for_nodes=True)
     if voters and node_listen is None:
         raise Usage(
             "controller.quorum.voters needs a listener for other nodes: add CONTROLLER://HOST:PORT to listeners"
@@ -189,9 +182,12 @@ def combine(settings: dict[str, str], data: Path | None, listen: str | None, adv
             )
     return Options(
         data=data or Path(configured or "tautolog-data"),
-        host=host,
-        port=port,
-        advertise=parse_address("--advertise", advertise) if advertise else listener(settings, "advertised.listeners"),
+        host=first.address[0],
+        port=first.address[1],
+        advertise=first.advertise,
+        listener=first.name,
+        more_listeners=tuple(more),
+        node_listener=node_listener,
         node_id=node_id,
         cluster_id=cluster_id,
         node_listen=node_listen,
@@ -209,10 +205,13 @@ def parse_address(option: str, text: str) -> Address:
     >>> parse_address("--listen", "[::1]:9092")
     ('::1', 9092)
     """
-    host, colon, port = text.rpartition(":")
-    if not colon or not port.isdecimal() or int(port) > 65_535 or (":" in host and not host.startswith("[")):
-        raise Usage(f"{option} {text}: an address is HOST:PORT, for example 127.0.0.1:9092")
-    return host.strip("[]"), int(port)
+    from tautolog.net.addresses import read_address
+    from tautolog.net.directory import Refused
+
+    try:
+        return read_address(option, text)
+    except Refused as refusal:
+        raise Usage(str(refusal)) from None
 
 
 def read_voters(text: str) -> tuple[tuple[int, str, int], ...]:
@@ -233,23 +232,40 @@ def read_voters(text: str) -> tuple[tuple[int, str, int], ...]:
     return tuple(voters)
 
 
-def listener(settings: dict[str, str], name: str, *, for_nodes: bool = False) -> Address | None:
-    """Return the address of the first listener for clients in config `name`, or for other nodes; None if there is none."""
-    if name not in settings:
-        return None
-    controllers = settings.get("controller.listener.names", "CONTROLLER").split(",")
-    for entry in settings[name].split(","):
-        protocol, _, address = entry.strip().partition("://")
-        if protocol in controllers and for_nodes:
-            return parse_address(name, address)
-        if protocol in controllers or for_nodes:
-            continue
-        if protocol != "PLAINTEXT":
-            raise Usage(f"{name}={settings[name]}: only PLAINTEXT listeners are supported")
-        return parse_address(name, address)
-    if for_nodes:
-        return None
-    raise Usage(f"{name}={settings[name]}: add a PLAINTEXT listener for clients")
+def read_listeners(
+    settings: dict[str, str], listen: str | None, advertise: str | None, *, clients: bool = True
+) -> tuple[list[ClientListener], str, Address | None]:
+    """Return the listeners for clients, and the name and the address of the listener for other nodes.
+
+    `--listen` and `--advertise` apply to the first listener for clients.
+    """
+    from tautolog.core.node import CONTROLLERS
+    from tautolog.net import addresses
+    from tautolog.net.directory import Refused
+    from tautolog.net.run import ClientListener
+
+    try:
+        bound = addresses.read_listeners(settings, "listeners")
+        advertised = addresses.read_listeners(settings, "advertised.listeners")
+    except Refused as refusal:
+        raise Usage(str(refusal)) from None
+    nodes = settings.get("controller.listener.names", CONTROLLERS).strip().upper()
+    node_listen = bound.pop(nodes, None)
+    if "," in nodes or CONTROLLERS in bound:
+        raise Usage(
+            f"controller.listener.names={nodes}: name one listener; if there is one named {CONTROLLERS}, name that"
+        )
+    if clients and node_listen and not bound and not listen:
+        raise Usage(f"listeners={settings['listeners']}: add a listener for clients, such as PLAINTEXT://HOST:PORT")
+    bound = bound or {"PLAINTEXT": ("127.0.0.1", 9092)}
+    for name in advertised.keys() - {*bound, nodes}:
+        raise Usage(f"advertised.listeners has {name}, but listeners does not: use the same names in both")
+    first = next(iter(bound))
+    if listen:
+        bound[first] = parse_address("--listen", listen)
+    if advertise:
+        advertised[first] = parse_address("--advertise", advertise)
+    return [ClientListener(name, address, advertised.get(name)) for name, address in bound.items()], nodes, node_listen
 
 
 def read_pairs(pairs: tuple[str, ...]) -> dict[str, str]:

@@ -51,7 +51,8 @@ class Services(Runtime):
     """The parts of one broker.
 
     `settings` are broker configs with Kafka's names, checked by `BrokerConfig.check`. Clients connect to
-    `endpoint`, other nodes to `node_endpoint`. `voters` are the controllers of a new cluster; by default, this node
+    `listeners`, by default to one PLAINTEXT listener at `endpoint`. Other nodes connect to `node_endpoint`.
+    `voters` are the controllers of a new cluster; by default, this node
     is the only one. `kept_data` says that the disk still has everything that this broker wrote before it stopped.
     `without` switches protections off, and `reached` collects rare situations, for a simulation.
     """
@@ -66,6 +67,7 @@ class Services(Runtime):
         cluster_id: str,
         endpoint: tuple[str, int] = ("127.0.0.1", 9092),
         node_endpoint: tuple[str, int] | None = None,
+        listeners: Sequence[Listener] = (),
         settings: Mapping[str, str] | None = None,
         directory_id: bytes = bytes(16),
         voters: Sequence[Voter] = (),
@@ -102,8 +104,11 @@ class Services(Runtime):
             node_id=node_id,
             cluster_id=cluster_id,
             directory_id=directory_id,
-            listeners=[Listener(CLIENTS, *endpoint, 0), Listener(CONTROLLERS, *self.node_endpoint, 0)],
             features=[Feature(name, *levels) for name, levels in features.SUPPORTED.items()],
+            listeners=[
+                *(listeners or [Listener(CLIENTS, *endpoint, 0)]),
+                Listener(CONTROLLERS, *self.node_endpoint, 0),
+            ],
             kept_data=kept_data,
         )
         self.replicas = Replicas(self, self.metadata, config, self.channel, node_id=node_id)

@@ -4,6 +4,9 @@ Broker N uses the directory `DIR/N`. `DIR/N/node.toml` is its whole configuratio
 `tautolog serve --config DIR/N/node.toml`. This process does not restart a broker that has ended. SIGTERM to this process stops all
 brokers cleanly. When this process is killed, the brokers continue.
 
+`listeners` and `advertised.listeners` describe broker 1, and each further broker uses the next ports. If clients must log in, the
+brokers log in to each other, too.
+
 The brokers are forks of this process, so they need not import Python's modules again. This halves the time of the start.
 """
 
@@ -13,6 +16,7 @@ import contextlib
 import json
 import logging
 import os
+import secrets
 import selectors
 import signal
 import sys
@@ -22,8 +26,11 @@ from multiprocessing.process import BaseProcess
 from pathlib import Path
 from typing import NamedTuple, TextIO
 
+from tautolog.core.node import CONTROLLERS
+from tautolog.core.services import CLIENTS
+from tautolog.net.addresses import Address, join, read_listeners, write_listeners
 from tautolog.net.directory import CONFIG, MARKER, Refused, check, fresh_id
-from tautolog.net.run import listen
+from tautolog.net.run import check_security, listen
 
 NODE_PORTS = 100
 """Broker N listens for other nodes on this port: the first port for clients + `NODE_PORTS` + N."""
@@ -31,11 +38,9 @@ LAST_PORT = 65_535
 READY = "tautolog: ready on "
 ONE_BROKER = frozenset(
     {
-        "advertised.listeners",
         "broker.rack",
         "controller.listener.names",
         "controller.quorum.voters",
-        "listeners",
         "log.dir",
         "log.dirs",
         "node.id",
@@ -172,8 +177,9 @@ def configure(plan: Plan) -> dict[int, Path]:
     cluster_id = _cluster_id(plan, known)
     for number in numbers:
         check(plan.data / str(number), number, cluster_id)
-    ports = _ports(plan)
-    voters = ",".join(f"{number}@{_join(plan.host, ports[number][1])}" for number in numbers)
+    listeners = _listeners(plan)
+    settings = _with_login_of_nodes(plan.settings, [name for name in listeners[1] if name != CONTROLLERS])
+    voters = ",".join(f"{number}@{join(*listeners[number][CONTROLLERS])}" for number in numbers)
     paths = {}
     for number in numbers:
         folder = plan.data / str(number)
@@ -181,7 +187,6 @@ def configure(plan: Plan) -> dict[int, Path]:
             "cluster.id": cluster_id,
             "node.id": str(number),
             "process.roles": "broker,controller",
-            "listeners": f"PLAINTEXT://{_join(plan.host, ports[number][0])},CONTROLLER://{_join(plan.host, ports[number][1])}",
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.voters": voters,
             "log.dirs": str(folder),
@@ -192,12 +197,15 @@ def configure(plan: Plan) -> dict[int, Path]:
             configs |= plan.own[number - 1]
         if plan.racks:
             configs["broker.rack"] = plan.racks[(number - 1) % len(plan.racks)]
-        if plan.advertised:
-            configs["advertised.listeners"] = f"PLAINTEXT://{_join(*plan.advertised[number - 1])}"
+        configs |= settings | {"listeners": write_listeners(listeners[number])}
+        if advertised := _advertised(plan, number, next(iter(listeners[number]))):
+            configs["advertised.listeners"] = write_listeners(advertised)
         paths[number] = folder / CONFIG
         try:
-            folder.mkdir(parents=True, exist_ok=True)
-            paths[number].write_text(_toml(configs | plan.settings), "utf-8")
+            folder.mkdir(0o700, parents=True, exist_ok=True)
+            paths[number].touch(0o600)
+            paths[number].chmod(0o600)  # it can have passwords
+            paths[number].write_text(_toml(configs), "utf-8")
         except OSError as error:
             raise Refused(f"{paths[number]} cannot be written: {error.strerror}") from None
     return paths
@@ -212,26 +220,51 @@ def _cluster_id(plan: Plan, known: list[int]) -> str:
     return fresh_id()
 
 
-def _ports(plan: Plan) -> dict[int, tuple[int, int]]:
-    """The ports of each broker for clients and for other nodes. If `plan.port` is 0, these are free ports.
+def _listeners(plan: Plan) -> dict[int, dict[str, Address]]:
+    """The listeners of each broker, for clients and for other nodes. Port 0 gives free ports.
 
     Raises `Refused` if a port is in use.
     """
-    last = plan.port + NODE_PORTS + plan.brokers
-    if last > LAST_PORT:
+    first = read_listeners(plan.settings, "listeners")
+    nodes = first.pop(CONTROLLERS, (plan.host, plan.port and plan.port + NODE_PORTS + 1))
+    first |= {next(iter(first), CLIENTS): (plan.host, plan.port), CONTROLLERS: nodes}
+    ports = [port + step for _, port in first.values() if port for step in range(plan.brokers)]
+    if (last := max(ports, default=0)) > LAST_PORT:
         raise Refused(f"the brokers also listen on ports up to {last}, but the last port is {LAST_PORT}")
+    if len(set(ports)) < len(ports):
+        raise Refused(f"listeners={write_listeners(first)}: each listener needs {plan.brokers} ports; move them apart")
     with contextlib.ExitStack() as stack:
 
-        def available(offset: int) -> int:
-            found = stack.enter_context(listen(plan.host, plan.port + offset if plan.port else 0))
-            return int(found.getsockname()[1])
+        def available(host: str, port: int, step: int) -> Address:
+            return host, stack.enter_context(listen(host, port and port + step)).getsockname()[1]
 
-        numbers = range(1, plan.brokers + 1)
-        return {number: (available(number - 1), available(NODE_PORTS + number)) for number in numbers}
+        return {
+            step + 1: {name: available(*address, step) for name, address in first.items()}
+            for step in range(plan.brokers)
+        }
 
 
-def _join(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+def _advertised(plan: Plan, number: int, first: str) -> dict[str, Address]:
+    """The advertised addresses of a broker. `plan.advertised` applies to the listener `first`."""
+    configured = read_listeners(plan.settings, "advertised.listeners")
+    found = {name: (host, port and port + number - 1) for name, (host, port) in configured.items()}
+    return found | {first: plan.advertised[number - 1]} if plan.advertised else found
+
+
+def _with_login_of_nodes(settings: dict[str, str], clients: list[str]) -> dict[str, str]:
+    """If clients log in, give the nodes a random user, unless the settings choose their protocol. Raises `Refused`."""
+    protocols = settings.get("listener.security.protocol.map", "")
+    chosen = CONTROLLERS in (entry.partition(":")[0].strip().upper() for entry in protocols.split(","))
+    policies = check_security(settings, clients, CONTROLLERS if chosen else None).policies
+    if chosen or not any(policy.needs_login for policy in policies.values()):
+        return settings
+    user = f"node-{secrets.token_hex(8)}"
+    login = f'ScramLoginModule required username="{user}" password="{secrets.token_hex(32)}";'
+    return settings | {
+        "listener.security.protocol.map": f"{protocols},{CONTROLLERS}:SASL_PLAINTEXT".lstrip(","),
+        "sasl.mechanism.controller.protocol": "SCRAM-SHA-256",
+        "listener.name.controller.scram-sha-256.sasl.jaas.config": login,
+    }
 
 
 def _toml(configs: dict[str, str]) -> str:

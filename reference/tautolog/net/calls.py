@@ -1,7 +1,8 @@
 """Requests to other nodes: each `Call` that the node makes gets exactly one outcome.
 
 Calls to one address with the same channel share a connection, and get their answers in order. The first call opens the connection.
-The first request on it is ApiVersions, which returns the supported versions of the other side. When a connection ends, all calls on
+The first request on it is ApiVersions, which returns the supported versions of the other side. A login follows, if the listener
+needs one. When a connection ends, all calls on
 it fail, and the next call opens a new connection. A call without an answer in time closes the connection, because the answers to
 later calls would be late too.
 
@@ -13,14 +14,20 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import ssl
 from collections import deque
 from collections.abc import Callable
-from typing import Final, cast
+from functools import partial
+from typing import Any, Final, NamedTuple, cast
 
 from tautolog.core.errors import InvariantBroken, ProtocolError
 from tautolog.core.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tautolog.core.node import Answer, Call, Failure, FailureKind, Outcome
+from tautolog.core.security.scram import LoginError
 from tautolog.net.envelopes import ENVELOPE, unwrap, wrap
+from tautolog.net.node import Say
+from tautolog.net.security.client import ClientSecurity, Requests
+from tautolog.net.security.tls import explain
 from tautolog.wire.codec import API_VERSIONS, decode_response, encode_request
 from tautolog.wire.frames import split
 
@@ -31,11 +38,21 @@ Place = tuple[str, int, str]
 """Host, port and channel."""
 
 
+class Secured(NamedTuple):
+    """`client()` returns the TLS context and the login for a new connection. `say` logs why they fail."""
+
+    client: Callable[[], ClientSecurity | None]
+    say: Say
+
+
 class Calls:
     """All connections from one node to others. `answered(number, outcome)` passes the outcome of a call to the node."""
 
-    def __init__(self, answered: Callable[[int, Outcome], None]) -> None:
+    def __init__(self, answered: Callable[[int, Outcome], None], secured: Secured | None = None) -> None:
         self.answered = answered
+        self.secured = secured
+        self.problems: dict[tuple[str, int], str] = {}
+        """The last logged problem with TLS or the login, for each address."""
         self.loop = asyncio.get_running_loop()
         self._channels: dict[Place, _Channel] = {}
 
@@ -92,6 +109,7 @@ class _Channel(asyncio.Protocol):
         self._sent: deque[_Pending] = deque()
         self._requests = 0
         self._closed = False
+        self._security = None if calls.secured is None else calls.secured.client()
         self._connecting = calls.loop.create_task(self._connect())
 
     def send(self, call: Call) -> None:
@@ -134,15 +152,21 @@ class _Channel(asyncio.Protocol):
         host, port, _ = self._place
         loop = self._calls.loop
         error: Exception = OSError("the host has no address")
+        tls: dict[str, Any] = {}
+        if self._security is not None and self._security.tls is not None:
+            tls = {"ssl": self._security.tls, "server_hostname": host}
         try:
             for *_, address in await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM):
                 try:
-                    await loop.create_connection(lambda: self, str(address[0]), int(address[1]))
+                    await loop.create_connection(lambda: self, str(address[0]), int(address[1]), **tls)
+                except ssl.SSLError as failure:
+                    self._not_accepted(explain(failure))
+                    return
                 except OSError as refusal:
                     error = refusal
                 else:
                     return
-        except (OSError, UnicodeError) as unknown:
+        except (OSError, ValueError) as unknown:
             error = unknown
         kind = FailureKind.UNREACHABLE
         if isinstance(error, ConnectionRefusedError):
@@ -157,7 +181,7 @@ class _Channel(asyncio.Protocol):
         if self._closed:
             self._transport.abort()
         else:
-            self._ask_versions()
+            self._continue(self._opening(), None)
 
     def data_received(self, data: bytes) -> None:
         """Pass each complete answer to the node."""
@@ -171,6 +195,8 @@ class _Channel(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """The other side or the network has ended the connection."""
+        if isinstance(exc, ssl.SSLError) and self._known is None:
+            self._not_accepted(explain(exc))
         self.end(Failure(FailureKind.RESET, str(exc or "the other side closed the connection")))
 
     # requests and answers
@@ -213,25 +239,43 @@ class _Channel(asyncio.Protocol):
         self._sent.popleft()
         pending.end(Answer(version, message if call.client is None else unwrap(call.key, version, message)))
 
-    # versions
+    # the first requests
 
-    def _ask_versions(self) -> None:
-        """Send ApiVersions in version 0, which every node supports."""
-        host, port, channel = self._place
-        call = Call(0, (host, port), channel, API_VERSIONS, (0, 0), ApiVersionsRequest(), 0)
-        self._write(_Pending(call, self._learn_versions), 0)
-
-    def _learn_versions(self, outcome: Outcome) -> None:
-        """Store the supported versions of the other side, and send the waiting calls."""
-        if isinstance(outcome, Failure):
-            return
-        answer = cast("ApiVersionsResponse", outcome.message)
-        if answer.error_code:
-            raise ProtocolError(f"ApiVersions was refused with error {answer.error_code}")
-        self._known = known = {api.api_key: (api.min_version, api.max_version) for api in answer.api_keys}
+    def _opening(self) -> Requests:
+        """Ask for the versions of the other side, log in, and send the waiting calls."""
+        versions: ApiVersionsResponse = yield API_VERSIONS, 0, ApiVersionsRequest()  # every node supports version 0
+        if versions.error_code:
+            raise ProtocolError(f"ApiVersions was refused with error {versions.error_code}")
+        if self._security is not None:
+            yield from self._security.login()
+        self._calls.problems.pop(self._place[:2], None)
+        self._known = known = {api.api_key: (api.min_version, api.max_version) for api in versions.api_keys}
         unsent, self._unsent = self._unsent, []
         for pending in unsent:
             self._request(pending, known)
+
+    def _continue(self, opening: Requests, outcome: Outcome | None) -> None:
+        """Pass an answer to `_opening`, and send its next request."""
+        if isinstance(outcome, Failure):
+            return
+        try:
+            key, version, body = opening.send(None if outcome is None else outcome.message)
+        except StopIteration:
+            return
+        except LoginError as error:
+            self._not_accepted(str(error))
+        else:
+            call = Call(0, self._place[:2], self._place[2], key, (version, version), body, 0)
+            self._write(_Pending(call, partial(self._continue, opening)), version)
+
+    def _not_accepted(self, reason: str) -> None:
+        """TLS or the login has failed. The node tries again and again, so the log says it only once."""
+        host, port, _ = self._place
+        text = f"cannot connect to the node at {host}:{port}: {reason}"
+        if self._calls.secured is not None and self._calls.problems.get((host, port)) != reason:
+            self._calls.problems[host, port] = reason
+            self._calls.secured.say("error", text)
+        self.end(Failure(FailureKind.UNREACHABLE, text))
 
 
 def _common(spoken: Versions, known: Versions | None) -> int | None:

@@ -64,6 +64,7 @@ class Connection(asyncio.BufferedProtocol):
     __slots__ = (
         "_answers",
         "_buffer",
+        "_frame_limit",
         "_listener",
         "_muted",
         "_reading",
@@ -82,6 +83,7 @@ class Connection(asyncio.BufferedProtocol):
         self._state = State.OPEN
         self._buffer = ReceiveBuffer(listener.shared_buffer)
         self._answers = Answers()
+        self._frame_limit = listener.frame_limit
         self._reading = True
         self._muted: asyncio.TimerHandle | None = None
         self._turn_due = False
@@ -272,7 +274,7 @@ class Connection(asyncio.BufferedProtocol):
         self.last_ms = now.monotonic_ms
         served = 0
         try:
-            for frame in self._buffer.frames(listener.frame_limit):
+            for frame in self._buffer.frames(self._frame_limit):
                 if served == TURN or self._state is not State.OPEN:
                     break
                 if (
@@ -322,12 +324,15 @@ class Connection(asyncio.BufferedProtocol):
             return
         ready = answers.ready
         if answers.size <= JOINED:
-            self._transport.write(ready[0] if len(ready) == 1 else b"".join(ready))
+            self._write(ready[0] if len(ready) == 1 else b"".join(ready))
         else:
             for chunk in joined(ready):
-                self._transport.write(chunk)
+                self._write(chunk)
         ready.clear()
         answers.size = 0
+
+    def _write(self, data: Buffer) -> None:
+        self._transport.write(data)
 
     def _count_unsent(self, size: int) -> None:
         """Report the number of bytes that wait for this socket to the listener."""

@@ -52,7 +52,7 @@ def claim(root: Path, node_id: int | None = None, cluster_id: str | None = None)
     """
     _identity(root, node_id, cluster_id)
     try:
-        root.mkdir(parents=True, exist_ok=True)
+        root.mkdir(0o700, parents=True, exist_ok=True)  # the metadata log has credentials
         lock = os.open(root / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
     except OSError as error:
         raise Refused(f"the data directory {root} cannot be used: {error.strerror}") from None

@@ -62,9 +62,9 @@ class Listener:
         self._next_sweep: asyncio.TimerHandle | None = None
         self._none_left = asyncio.Event()
 
-    async def start(self, accept: Accept) -> None:
+    async def start(self, accept: Accept, connection: Callable[[Listener], Connection]) -> None:
         """Start to accept connections."""
-        self._server = await accept(lambda: Connection(self))
+        self._server = await accept(lambda: connection(self))
         self._sweep()
 
     def stop(self) -> None:

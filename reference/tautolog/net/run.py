@@ -13,22 +13,28 @@ import logging
 import resource
 import signal
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.messages.broker_registration import Listener
 from tautolog.core.node import CONTROLLERS
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.security.audit import AUDIT
 from tautolog.core.services import CLIENTS
+from tautolog.net.addresses import Address, join, write_listeners
+from tautolog.net.calls import Secured
 from tautolog.net.clock import SystemChance, now
 from tautolog.net.directory import MARKER, Identity, Refused, claim, joined, kept_data, stopped_cleanly
 from tautolog.net.listener import Limits
 from tautolog.net.meter import Meter
 from tautolog.net.node import Fsync
+from tautolog.net.security.login import connections_of
+from tautolog.net.security.policy import Security
+from tautolog.net.security.settings import SettingsError
 from tautolog.net.server import Endpoint, Server
 from tautolog.net.storage import FileStorage
 
@@ -39,11 +45,22 @@ WAITING = "waiting for the cluster: more than half of controller.quorum.voters m
 _LEVELS = {"info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 
 
+class ClientListener(NamedTuple):
+    """A listener for clients. `advertise` None means the bound address."""
+
+    name: str
+    address: Address
+    advertise: Address | None = None
+
+
 class Options(NamedTuple):
     """The options of a broker. `settings` are valid broker configs with Kafka's names. `advertise` None means the bound address.
 
     `node_listen` is the address for other nodes. `voters` are the controllers of a new cluster: id, host and port of each. With
     `clients` False the node is only a controller: it has no address for clients, and ignores `host` and `port`.
+
+    `listener` is the name of the listener at `host` and `port`, and `node_listener` the name of the one at `node_listen`. The settings
+    give each name its security protocol.
     """
 
     data: Path
@@ -58,6 +75,9 @@ class Options(NamedTuple):
     node_listen: tuple[str, int] | None = None
     voters: tuple[tuple[int, str, int], ...] = ()
     clients: bool = True
+    listener: str = CLIENTS
+    more_listeners: tuple[ClientListener, ...] = ()
+    node_listener: str = CONTROLLERS
     metrics: tuple[str, int] | None = None
     slow_request_ms: int | None = None
 
@@ -65,6 +85,57 @@ class Options(NamedTuple):
     def others(self) -> set[int]:
         """The other controllers of a new cluster."""
         return {voter[0] for voter in self.voters} - {self.node_id}
+
+
+class _Listeners:
+    """The bound sockets of a node, with their security. Raises `Refused`."""
+
+    def __init__(self, options: Options, stack: contextlib.ExitStack) -> None:
+        first = ClientListener(options.listener, (options.host, options.port), options.advertise)
+        clients = (first, *options.more_listeners) if options.clients else ()
+        wanted = {one.name: one.address for one in clients}
+        self._nodes = None if options.node_listen is None else options.node_listener
+        self.security = check_security(options.settings, list(wanted), self._nodes)
+        if options.node_listen is not None:
+            wanted[options.node_listener] = options.node_listen
+        self._sockets = {name: stack.enter_context(listen(*address)) for name, address in wanted.items()}
+        self.bound: dict[str, Address] = {name: one.getsockname()[:2] for name, one in self._sockets.items()}
+        if len({port for _, port in self.bound.values()}) < len(wanted):
+            raise Refused(f"listeners={write_listeners(wanted)}: each listener needs its own port")
+        self.advertised: dict[str, Address] = {}
+        for name, (host, _), advertise in clients:
+            shown, port = advertise or (host, 0)
+            self.advertised[name] = _advertised(shown), port or self.bound[name][1]
+        self.first = next(iter((self.advertised or self.bound).values()))
+
+    def registered(self) -> list[Listener]:
+        """The listeners for clients, as the metadata has them."""
+        policies = self.security.policies
+        return [Listener(name, *address, int(policies[name].protocol)) for name, address in self.advertised.items()]
+
+    def endpoints(self, limits: Limits) -> list[Endpoint]:
+        """The listeners for the server. `limits` apply to clients."""
+        endpoints = []
+        for name, bound in self._sockets.items():
+            accept = partial(asyncio.get_running_loop().create_server, sock=bound, backlog=1024)
+            endpoint = Endpoint(name, accept, limits, connections_of(self.security.policies[name]))
+            endpoints.append(endpoint._replace(name=CONTROLLERS, limits=Limits()) if name == self._nodes else endpoint)
+        return endpoints
+
+    def secured(self) -> Secured | None:
+        """The security of calls to other nodes."""
+        if self._nodes is None:
+            return None
+        policy = self.security.policies[self._nodes]
+        return Secured(lambda: policy.current().client, _say)
+
+
+def check_security(settings: dict[str, str], clients: list[str], nodes: str | None) -> Security:
+    """Return the security of the listeners with these names. Raises `Refused`."""
+    try:
+        return Security(BrokerConfig(settings), clients, nodes, _say)
+    except SettingsError as error:
+        raise Refused(str(error)) from None
 
 
 def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
@@ -75,45 +146,31 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
     gc.disable()  # objects that are created during the start are not garbage
     descriptors = _raise_descriptors()
     with contextlib.ExitStack() as stack:
-        listener = stack.enter_context(listen(options.host, options.port)) if options.clients else None
-        node_listener = None if options.node_listen is None else stack.enter_context(listen(*options.node_listen))
-        first = listener or node_listener
-        assert first is not None
+        listeners = _Listeners(options, stack)
         identity, _lock = _claim(options)
         storage = FileStorage(options.data, descriptors=descriptors // 2)
-        bound = first.getsockname()[:2]
-        endpoint = options.advertise or (_advertised(options.host), bound[1])
         settings = {
             "node.id": str(identity.node_id),
-            "listeners": f"PLAINTEXT://{_join(options.host, bound[1])}",
-            "advertised.listeners": f"PLAINTEXT://{_join(*endpoint)}",
+            "listeners": write_listeners(listeners.bound),
+            "advertised.listeners": write_listeners(listeners.advertised or listeners.bound),
             "log.dirs": str(options.data.absolute()),
         } | options.settings
-        broker = _broker(options, identity, storage, endpoint, settings)
+        broker = _broker(options, identity, storage, listeners, settings)
+        listeners.security.attach(broker.config, lambda: broker.image.users)
         limits = _limits(BrokerConfig(settings), descriptors - descriptors // 2 - 16)
 
         async def serve() -> BaseException | None:
             loop = asyncio.get_running_loop()
             late = loop.call_later(LATE_S, _say, "warning", WAITING) if options.others else None
-
-            def accept(
-                at: socket.socket, connection: Callable[[], asyncio.BaseProtocol]
-            ) -> Awaitable[asyncio.AbstractServer]:
-                return loop.create_server(connection, sock=at, backlog=1024)
-
-            endpoints = []
-            if listener is not None:
-                endpoints.append(Endpoint(CLIENTS, partial(accept, listener), limits))
-            if node_listener is not None:
-                endpoints.append(Endpoint(CONTROLLERS, partial(accept, node_listener)))
             server = Server(
                 broker,
                 storage,
-                endpoints,
+                listeners.endpoints(limits),
                 fsync=options.fsync,
                 fsync_interval_ms=options.fsync_interval_ms,
                 now=now,
                 say=_say,
+                secured=listeners.secured(),
             )
             _observe(options, broker, server, stack)
             for number in (signal.SIGTERM, signal.SIGINT):
@@ -127,8 +184,10 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
             gc.freeze()
             gc.set_threshold(20_000, 20, 50)  # messages have no reference cycles, so the collector can run rarely
             gc.enable()
-            _say("info", f"listening on {_join(*bound)}, node {broker.node_id} of {broker.cluster_id}")
-            ready(_join(*(endpoint if options.clients else bound)))
+            _say(
+                "info", f"listening on {write_listeners(listeners.bound)}, node {broker.node_id} of {broker.cluster_id}"
+            )
+            ready(join(*listeners.first))
 
         with asyncio.Runner(loop_factory=_fast_loop()) as runner:
             error = runner.run(serve())
@@ -150,7 +209,7 @@ def _observe(options: Options, broker: Broker, server: Server, stack: contextlib
     try:
         web = stack.enter_context(WebServer(*options.metrics))
     except OSError as error:
-        raise Refused(f"--metrics: cannot listen on {_join(*options.metrics)}: {error.strerror}") from None
+        raise Refused(f"--metrics: cannot listen on {join(*options.metrics)}: {error.strerror}") from None
     stack.enter_context(web.serving(Monitor(broker, server, meter)))
     _say("info", f"metrics at {web.url}/metrics")
 
@@ -172,7 +231,7 @@ def _claim(options: Options) -> tuple[Identity, int]:
 
 
 def _broker(
-    options: Options, identity: Identity, storage: FileStorage, endpoint: tuple[str, int], settings: dict[str, str]
+    options: Options, identity: Identity, storage: FileStorage, listeners: _Listeners, settings: dict[str, str]
 ) -> Broker:
     """Create the broker for this directory. In a new cluster, the options name the first controllers."""
     own = {node: (host, port) for node, host, port in options.voters}
@@ -181,7 +240,8 @@ def _broker(
         SystemChance(),
         node_id=identity.node_id,
         cluster_id=identity.cluster_id,
-        endpoint=endpoint,
+        endpoint=listeners.first,
+        listeners=listeners.registered(),
         node_endpoint=own.get(identity.node_id, options.node_listen),
         settings=settings,
         directory_id=identity.directory_id,
@@ -243,7 +303,3 @@ def _advertised(host: str) -> str:
     """The host in the advertised address. For a wildcard address it is the machine's name."""
     wildcard = host in {"", "0.0.0.0", "::"}  # noqa: S104  # compared, not bound
     return socket.gethostname() if wildcard else host
-
-
-def _join(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

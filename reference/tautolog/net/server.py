@@ -17,7 +17,8 @@ from typing import Any, NamedTuple
 
 from tautolog.core.node import CONTROLLERS, Peer
 from tautolog.core.ports import StorageError, SyncFailed
-from tautolog.net.calls import Calls
+from tautolog.net.calls import Calls, Secured
+from tautolog.net.connection import Connection
 from tautolog.net.listener import Accept, Limits, Listener
 from tautolog.net.node import Driver, Fsync, Now, Say, ServedNode
 from tautolog.net.syncs import SyncedStorage
@@ -34,6 +35,8 @@ class Endpoint(NamedTuple):
     name: str
     accept: Accept
     limits: Limits = Limits()
+    connection: Callable[[Listener], Connection] = Connection
+    """Creates a connection, for example one with TLS."""
 
 
 class DiskTooSlow(Exception):  # noqa: N818  # it says what happened
@@ -53,6 +56,7 @@ class Server:
         fsync_interval_ms: int = 1000,
         now: Now,
         say: Say,
+        secured: Secured | None = None,
     ) -> None:
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_exception)
@@ -66,13 +70,13 @@ class Server:
         self._driver = Driver(
             node, storage, fsync=fsync, interval_ms=fsync_interval_ms, now=now, say=say, failed=self._fail
         )
-        self._calls = Calls(self._driver.answered)
+        self._calls = Calls(self._driver.answered, secured)
         self._driver.disconnect = self._disconnect
         self._driver.mute = self._mute
         self._driver.call = self._calls.send
         number = itertools.count(1).__next__
         self._listeners = {
-            endpoint.name: (Listener(endpoint.name, self._driver, endpoint.limits, number), endpoint.accept)
+            endpoint.name: (Listener(endpoint.name, self._driver, endpoint.limits, number), endpoint)
             for endpoint in endpoints
         }
 
@@ -114,9 +118,9 @@ class Server:
 
     async def _accept(self, *, for_nodes: bool) -> None:
         """Start the listener for other nodes, or the listeners for clients."""
-        for name, (listener, accept) in self._listeners.items():
+        for name, (listener, endpoint) in self._listeners.items():
             if (name == CONTROLLERS) is for_nodes:
-                await listener.start(accept)
+                await listener.start(endpoint.accept, endpoint.connection)
 
     def stop(self) -> None:
         """Stop cleanly, as after SIGTERM. After a second call the server does not wait for other nodes to take over."""

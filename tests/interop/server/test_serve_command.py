@@ -109,7 +109,7 @@ def test_directory_of_another_program_is_refused_and_not_changed(tmp_path):
         (["--listen", "no.such.host.invalid:0"], "cannot listen"),
         (["--fsync", "sometimes"], "sometimes"),
         (["--config", "/no/such/file"], "No such file"),
-        (["--set", "listeners=SSL://:9093"], "PLAINTEXT"),
+        (["--set", "listeners=SSL://:9093"], "ssl.keystore.location"),
     ],
 )
 def test_invalid_options_are_refused_in_one_sentence(tmp_path, arguments, reason):
@@ -159,7 +159,7 @@ def test_clients_get_the_advertised_address(tmp_path):
     line = broker.process.stdout.readline()
     try:
         assert "ready on queue.example:19092" in line
-        port = int(re.search(r"listening on 127\.0\.0\.1:(\d+)", broker.log_text())[1])
+        port = int(re.search(r"listening on PLAINTEXT://127\.0\.0\.1:(\d+)", broker.log_text())[1])
         with RawClient(("127.0.0.1", port)) as client:
             broker_info = client.ask(3, 9, MetadataRequest(topics=[])).brokers[0]
         assert (broker_info.host, broker_info.port) == ("queue.example", 19092)

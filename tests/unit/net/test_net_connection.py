@@ -75,7 +75,7 @@ def test_muted_connection_is_served_later(run):
             server.node.actions.append(lambda: server.node.outbox.extend([Mute(peer, 300), Mute(peer, 1)]))
             await other.receive(other.heartbeat(2))
             assert (await client.receive(client.heartbeat(3))).error_code == 3
-            assert asyncio.get_running_loop().time() - began >= 0.3
+            assert asyncio.get_running_loop().time() - began >= 0.299  # the clock of uvloop has whole milliseconds
 
     run(scenario())
 

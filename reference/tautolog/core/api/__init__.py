@@ -44,6 +44,9 @@ CLIENTS = (
     "describe_groups",
     "list_groups",
     "api_versions",
+    "sasl_handshake",
+    "sasl_authenticate",
+    "describe_user_scram_credentials",
     "delete_records",
     "init_producer_id",
     "add_partitions_to_txn",
@@ -93,6 +96,7 @@ CONTROLLER = (
     "add_raft_voter",
     "remove_raft_voter",
     "update_features",
+    "alter_user_scram_credentials",
 )
 
 OF_CONTROLLER = (

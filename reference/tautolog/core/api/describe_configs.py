@@ -182,7 +182,7 @@ def _entry(definition: Definition, value: str | None, synonyms: list[Synonym], c
 
 def _unlisted(value: str | None, synonyms: list[Synonym], name: str) -> _Result:
     """Describe a config that is unknown or belongs to one listener. The value of an unknown config is not shown."""
-    definition = definitions.broker().get(effective.base_name(name))
+    definition = definitions.broker().get(definitions.base_name(name))
     if definition is not None:
         entry = _entry(definition, value, synonyms, "brokerconfigs")
         entry.name, entry.read_only = name, True

@@ -29,7 +29,7 @@ class BrokerConfig:
         """Return a sentence about the first unknown name or invalid value, or None."""
         known = definitions.broker()
         for name, text in settings.items():
-            definition = known.get(name)
+            definition = known.get(definitions.base_name(name))
             if definition is None:
                 return f"Unknown broker config name: {name}"
             try:
@@ -83,6 +83,29 @@ class BrokerConfig:
     def get_float(self, name: str) -> float:
         """The value of a double config."""
         return float(self._value(name))
+
+    def allows_anonymous(self, listener: str) -> bool:
+        """Whether a listener accepts clients without a login even if the cluster has users."""
+        return listener in map(str.upper, self.get_list("allow.anonymous.listeners"))
+
+    def of_listener(self, listener: str, mechanism: str = "") -> Mapping[str, str]:
+        """Return the texts of all configs for a listener, or for one of its SASL mechanisms.
+
+        A config with the prefix of the listener overrides the config without it. The result is the same object until a change.
+        """
+        own = f"listener.name.{listener.lower()}."
+        exact = f"{own}{mechanism.lower()}."
+        found: dict[str, str] | None = self._read.get(exact)
+        if found is None:
+            found = self._read[exact] = {}
+            for prefix in ("", own, exact):
+                for source, layer in reversed(self.all_layers()):
+                    at_start = source in {Source.STATIC_BROKER, Source.DEFAULT}
+                    for name, text in layer.items():
+                        known = definitions.broker().get(name[len(prefix) :]) if name.startswith(prefix) else None
+                        if known is not None and (at_start or known.mode != "static"):
+                            found[known.name] = text
+        return found
 
     def _value(self, name: str) -> Any:
         try:

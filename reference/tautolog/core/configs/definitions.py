@@ -117,6 +117,17 @@ class Definition:
         return str(value)
 
 
+def base_name(name: str) -> str:
+    """Return the name of a broker config without the prefixes that limit it to one listener and one SASL mechanism.
+
+    >>> base_name("listener.name.outside.scram-sha-256.sasl.jaas.config")
+    'sasl.jaas.config'
+    """
+    if not name.startswith("listener.name."):
+        return name
+    return re.sub(r"^listener\.name\.[^.]*\.?(?:(?:plain|scram-sha-256|scram-sha-512|oauthbearer)\.)?", "", name)
+
+
 def _parse(definition: Definition, text: str) -> Value:
     kind = definition.type
     if kind == "password":

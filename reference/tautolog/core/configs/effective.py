@@ -12,11 +12,10 @@ from typing import Any, NamedTuple
 
 from tautolog.core.configs import definitions
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.configs.definitions import Definition, Source
+from tautolog.core.configs.definitions import Definition, Source, base_name
 from tautolog.core.log.config import LogConfig
 
 _UNIT_MS = {"minutes": 60_000, "hours": 3_600_000}
-_LISTENER_PREFIX = "listener.name."
 INTERNAL_SEGMENT_BYTES = "internal.segment.bytes"
 
 
@@ -33,13 +32,6 @@ def _families() -> dict[str, list[str]]:
     """The groups of broker configs for the same value in different units, by each of their names."""
     families = [definition.synonyms for definition in definitions.topic().values() if len(definition.synonyms) > 1]
     return {name: family for family in families for name in family if not name.endswith("scheduler.interval.ms")}
-
-
-def base_name(name: str) -> str:
-    """Return the name of a broker config without `listener.name.NAME.`, which limits it to one listener."""
-    if name.startswith(_LISTENER_PREFIX):
-        return name.removeprefix(_LISTENER_PREFIX).partition(".")[2]
-    return name
 
 
 def broker_synonyms(config: BrokerConfig, name: str) -> list[Synonym]:

@@ -394,6 +394,10 @@ sasl.oauthbearer.allow.unverified.audience|boolean|false||medium
 sasl.oauthbearer.expected.audience|list|||high
 sasl.oauthbearer.allow.unverified.issuer|boolean|false||medium
 sasl.oauthbearer.expected.issuer|string|~||high
+ssl.key.location|string|~||medium|broker|internal
+allow.anonymous.listeners|list|||medium|static|internal
+first.user.name|string|~||medium|static|internal
+first.user.password|password|~||medium|static|internal
 delegation.token.secret.key|password|~||medium
 delegation.token.max.lifetime.ms|long|604800000|1..|medium
 delegation.token.expiry.time.ms|long|86400000|1..|medium

@@ -139,6 +139,7 @@ class Brokers:
         if refusal:
             return refusal
         self._forget(body.broker_id)
+        controller.add_first_user()  # before an upgrade of this broker, the cluster could not store users
         return epoch
 
     def heartbeat(self, body: BrokerHeartbeatRequest, connection: int | None) -> BrokerHeartbeatResponse:

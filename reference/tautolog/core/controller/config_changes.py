@@ -14,8 +14,7 @@ from typing import Final, NamedTuple
 
 from tautolog.core.configs import definitions
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.configs.definitions import BadValue, Definition, Resource
-from tautolog.core.configs.effective import base_name
+from tautolog.core.configs.definitions import BadValue, Definition, Resource, base_name
 from tautolog.core.controller.creation import Refusal, check_topic_configs
 from tautolog.core.errors import ErrorCode
 from tautolog.core.metadata import names

@@ -17,7 +17,7 @@ from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.controller import config_changes, creation
+from tautolog.core.controller import config_changes, creation, user_changes
 from tautolog.core.controller.creation import Refusal
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
@@ -98,6 +98,11 @@ class Controller:
             ]
             least = self.config.text(config_changes.MIN_INSYNC)
             self.write([*records, ConfigRecord(Resource.BROKER, "", config_changes.MIN_INSYNC, least)])
+        self.add_first_user()
+
+    def add_first_user(self) -> None:
+        """Create `first.user.name`, if the cluster has no user."""
+        self.write(user_changes.first_user(self.image, self.config, self.runtime.chance))
 
     def step_down(self) -> None:
         """This node is no longer the controller: answer the waiting requests."""

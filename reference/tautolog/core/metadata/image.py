@@ -29,9 +29,11 @@ from tautolog.core.metadata.records import (
     QuotaPart,
     RegisterBrokerRecord,
     RemoveTopicRecord,
+    RemoveUserScramCredentialRecord,
     SupportedFeature,
     TopicRecord,
     UnregisterBrokerRecord,
+    UserScramCredentialRecord,
 )
 
 
@@ -113,6 +115,8 @@ class Image:
         """Configs of brokers (the empty name means all brokers), groups and client metrics. A `Topic` has its own configs."""
         self.quotas: dict[Entity, dict[str, float]] = {}
         self.features: dict[str, int] = {}
+        self.users: dict[str, dict[int, UserScramCredentialRecord]] = {}
+        """The SCRAM credentials of each user, by mechanism."""
         self.next_producer_id = 0
         """The first producer id that was not given to a broker yet."""
         self.partition_count = 0
@@ -138,6 +142,12 @@ class Image:
                 self.brokers.pop(record.broker_id, None)
             case FeatureLevelRecord(feature_level=0):
                 self.features.pop(record.name, None)
+            case UserScramCredentialRecord():
+                self.users.setdefault(record.name, {})[record.mechanism] = record
+            case RemoveUserScramCredentialRecord():
+                del self.users[record.name][record.mechanism]
+                if not self.users[record.name]:
+                    del self.users[record.name]
             case FeatureLevelRecord():
                 self.features[record.name] = record.feature_level
             case ProducerIdsRecord():
@@ -172,6 +182,7 @@ class Image:
             records += (
                 partition_record(index, topic.topic_id, partition) for index, partition in enumerate(topic.partitions)
             )
+        records += (credential for user in self.users.values() for credential in user.values())
         if self.next_producer_id:
             records.append(ProducerIdsRecord(-1, -1, self.next_producer_id))
         return records

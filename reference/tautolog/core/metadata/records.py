@@ -13,6 +13,7 @@ from tautolog.core.messages._base import Buffer
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.fields import (
     BOOL,
+    BYTES,
     FLOAT64,
     INT8,
     INT16,
@@ -144,6 +145,27 @@ class RemoveTopicRecord(NamedTuple):
     topic_id: bytes
 
 
+class UserScramCredentialRecord(NamedTuple):
+    """A user has these keys for one SCRAM mechanism."""
+
+    name: str
+    mechanism: int
+    salt: bytes
+    stored_key: bytes
+    server_key: bytes
+    iterations: int
+
+    def __repr__(self) -> str:
+        return f"UserScramCredentialRecord({self.name!r}, {self.mechanism}, keys hidden)"
+
+
+class RemoveUserScramCredentialRecord(NamedTuple):
+    """The keys of a user for one SCRAM mechanism were deleted."""
+
+    name: str
+    mechanism: int
+
+
 class FeatureLevelRecord(NamedTuple):
     """A feature of the cluster is at this level."""
 
@@ -184,6 +206,8 @@ MetadataRecord: TypeAlias = (
     | PartitionChangeRecord
     | ConfigRecord
     | RemoveTopicRecord
+    | UserScramCredentialRecord
+    | RemoveUserScramCredentialRecord
     | FeatureLevelRecord
     | ProducerIdsRecord
     | ClientQuotaRecord
@@ -269,6 +293,26 @@ _LAYOUTS: Final[dict[type, tuple[int, int, Layout[Any]]]] = {
         ),
     ),
     RemoveTopicRecord: (9, 0, Layout(RemoveTopicRecord, {"topic_id": UUID})),
+    UserScramCredentialRecord: (
+        11,
+        0,
+        Layout(
+            UserScramCredentialRecord,
+            {
+                "name": STRING,
+                "mechanism": INT8,
+                "salt": BYTES,
+                "stored_key": BYTES,
+                "server_key": BYTES,
+                "iterations": INT32,
+            },
+        ),
+    ),
+    RemoveUserScramCredentialRecord: (
+        22,
+        0,
+        Layout(RemoveUserScramCredentialRecord, {"name": STRING, "mechanism": INT8}),
+    ),
     FeatureLevelRecord: (12, 0, Layout(FeatureLevelRecord, {"name": STRING, "feature_level": INT16})),
     ClientQuotaRecord: (
         14,

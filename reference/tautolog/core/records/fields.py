@@ -22,7 +22,14 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from tautolog.core.messages._base import Buffer
 from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.varint import read_compact_string, read_unsigned, write_compact_string, write_unsigned
+from tautolog.core.records.varint import (
+    read_compact_bytes,
+    read_compact_string,
+    read_unsigned,
+    write_compact_bytes,
+    write_compact_string,
+    write_unsigned,
+)
 
 
 class Kind(NamedTuple):
@@ -68,6 +75,13 @@ def _read_string(buffer: Buffer, position: int) -> tuple[str, int]:
     return value, position
 
 
+def _read_bytes(buffer: Buffer, position: int) -> tuple[bytes, int]:
+    value, position = read_compact_bytes(buffer, position)
+    if value is None:
+        raise RecordsError("a structure has no bytes where they must be")
+    return value, position
+
+
 INT8: Final = _number("b")
 INT16: Final = _number("h")
 UINT16: Final = _number("H")
@@ -76,6 +90,7 @@ INT64: Final = _number("q")
 FLOAT64: Final = _number("d")
 BOOL: Final = _number("?")
 UUID: Final = Kind(_write_uuid, _read_uuid)
+BYTES: Final = Kind(write_compact_bytes, _read_bytes)
 STRING: Final = Kind(write_compact_string, _read_string)
 NULLABLE_STRING: Final = Kind(write_compact_string, read_compact_string)
 

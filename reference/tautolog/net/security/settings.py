@@ -11,12 +11,14 @@ from typing import Final, TypeAlias
 Settings: TypeAlias = Mapping[str, str]
 """Configs with Kafka's names, without the prefix of a listener."""
 
+SASL_HANDSHAKE: Final = 17
+SASL_AUTHENTICATE: Final = 36
 PLAIN: Final = "PLAIN"
 OAUTHBEARER: Final = "OAUTHBEARER"
 MAX_FILE_BYTES: Final = 4 * 1024 * 1024
 
-_OPTION: Final = r"""([^\s=;"']+)\s*=\s*(?:"((?:[^"\\]|\\.)*+)"|'((?:[^'\\]|\\.)*+)'|([^\s;"']++))"""
-_JAAS: Final = rf"\s*[\w.$]+\s+(?i:required|requisite|sufficient|optional)((?:\s+{_OPTION})*+)\s*+;?\s*"
+_OPTION: Final = r"""([^\s=;"']+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;"']+))"""
+_JAAS: Final = rf"\s*[\w.$]+\s+(?i:required|requisite|sufficient|optional)((?:\s+{_OPTION})*)\s*;?\s*"
 
 
 class SettingsError(Exception):

@@ -1,0 +1,38 @@
+"""AlterUserScramCredentials, version 0: set or delete the SCRAM credentials of users (KIP-554).
+
+The first user is refused with POLICY_VIOLATION if no client could connect afterwards.
+"""
+
+from __future__ import annotations
+
+from tautolog.core.controller.creation import Refusal
+from tautolog.core.controller.user_changes import Change, user_record
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.alter_user_scram_credentials import (
+    AlterUserScramCredentialsRequest,
+    AlterUserScramCredentialsResponse,
+    AlterUserScramCredentialsResult,
+)
+from tautolog.core.node import Peer, Request
+from tautolog.core.services import Services
+
+KEY = 51
+VERSIONS = (0, 0)
+
+
+def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
+    """Change each user, or answer with an error for it."""
+    body = request.body
+    assert isinstance(body, AlterUserScramCredentialsRequest)
+    controller = broker.controller
+    changes: list[Change] = [*body.deletions, *body.upsertions]
+    by_user: dict[str, list[Change]] = {}
+    for change in changes:
+        by_user.setdefault(change.name, []).append(change)
+    outcomes = {name: user_record(controller.image, controller.config, own) for name, own in by_user.items()}
+    failure = controller.write([record for record in outcomes.values() if not isinstance(record, Refusal)])
+    results = []
+    for name, outcome in outcomes.items():
+        error, text = outcome if isinstance(outcome, Refusal) else failure or (ErrorCode.NONE, None)
+        results.append(AlterUserScramCredentialsResult(name, error, text))
+    controller.answer(request.token, AlterUserScramCredentialsResponse(0, results))

@@ -1,0 +1,19 @@
+"""SaslAuthenticate, versions 0-2: send one step of a login. The last answer says when the login expires (KIP-368).
+
+The connection handles a login itself (`net/security/login.py`). If it expects none, the answer is ILLEGAL_SASL_STATE.
+"""
+
+from __future__ import annotations
+
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.sasl_authenticate import SaslAuthenticateResponse
+from tautolog.core.node import Peer, Request
+from tautolog.core.services import Services
+
+KEY = 36
+VERSIONS = (0, 2)
+
+
+def handle(broker: Services, peer: Peer, request: Request) -> SaslAuthenticateResponse:  # noqa: ARG001  # every handler is called alike
+    """Refuse the request."""
+    return SaslAuthenticateResponse(ErrorCode.ILLEGAL_SASL_STATE, "This connection expects no login.")

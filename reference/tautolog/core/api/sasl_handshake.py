@@ -1,0 +1,19 @@
+"""SaslHandshake, versions 0-1: choose the mechanism of a login: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER.
+
+The connection handles a login itself (`net/security/login.py`). If it expects none, the answer is ILLEGAL_SASL_STATE.
+"""
+
+from __future__ import annotations
+
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.sasl_handshake import SaslHandshakeResponse
+from tautolog.core.node import Peer, Request
+from tautolog.core.services import Services
+
+KEY = 17
+VERSIONS = (0, 1)
+
+
+def handle(broker: Services, peer: Peer, request: Request) -> SaslHandshakeResponse:  # noqa: ARG001  # every handler is called alike
+    """Refuse the request."""
+    return SaslHandshakeResponse(ErrorCode.ILLEGAL_SASL_STATE)

@@ -1,0 +1,68 @@
+"""Checks requests that change SCRAM credentials, and returns the records for them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, TypeAlias
+
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.controller.creation import Refusal
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.alter_user_scram_credentials import ScramCredentialDeletion, ScramCredentialUpsertion
+from tautolog.core.metadata.image import Image
+from tautolog.core.metadata.records import MetadataRecord, RemoveUserScramCredentialRecord
+from tautolog.core.node import CONTROLLERS
+from tautolog.core.ports import Chance
+from tautolog.core.security import scram
+
+Change: TypeAlias = ScramCredentialDeletion | ScramCredentialUpsertion
+
+MAX_SALT_BYTES: Final = 1024
+"""A broker sends the salt to clients that have not logged in yet."""
+
+_WITH_SASL: Final = (2, 3)
+"""The numbers of SASL_PLAINTEXT and SASL_SSL."""
+
+LOCKED_OUT: Final = Refusal(
+    ErrorCode.POLICY_VIOLATION,
+    "A cluster with a user refuses anonymous clients, and this cluster has no listener for logins. "
+    "Start it with a SASL listener, or set allow.anonymous.listeners.",
+)
+
+
+def user_record(image: Image, config: BrokerConfig, changes: Sequence[Change]) -> MetadataRecord | Refusal:
+    """Return the record for the changes of one user. A request may have only one change for each user."""
+    change = changes[0]
+    mechanism = scram.BY_NUMBER.get(change.mechanism)
+    if len(changes) > 1:
+        return Refusal(ErrorCode.DUPLICATE_RESOURCE, "A request can change a user only once.")
+    if not change.name:
+        return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "The name of the user is empty.")
+    if mechanism is None:
+        return Refusal(ErrorCode.UNSUPPORTED_SASL_MECHANISM, f"Choose {' or '.join(scram.BY_NAME)}.")
+    if isinstance(change, ScramCredentialDeletion):
+        if change.mechanism not in image.users.get(change.name, ()):
+            return Refusal(ErrorCode.RESOURCE_NOT_FOUND, "The user has no credential for this mechanism.")
+        return RemoveUserScramCredentialRecord(change.name, change.mechanism)
+    if change.iterations not in scram.ITERATIONS:
+        text = f"The number of iterations must be from {scram.ITERATIONS[0]} to {scram.ITERATIONS[-1]}."
+        return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, text)
+    if not change.salted_password or len(change.salt) > MAX_SALT_BYTES:
+        return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "The salted password is empty, or the salt is too long.")
+    if not image.users and not _stays_reachable(image, config):
+        return LOCKED_OUT
+    return mechanism.credential(change.name, bytes(change.salted_password), bytes(change.salt), change.iterations)
+
+
+def first_user(image: Image, config: BrokerConfig, chance: Chance) -> list[MetadataRecord]:
+    """Return the credentials of `first.user.name`, if the cluster has no user."""
+    name, password = config.get_str("first.user.name"), config.get_str("first.user.password")
+    if image.users or not name or not password:
+        return []
+    return [mechanism.from_password(name, password, chance.uuid()) for mechanism in scram.BY_NAME.values()]
+
+
+def _stays_reachable(image: Image, config: BrokerConfig) -> bool:
+    """Whether a listener can accept clients when the cluster has a user."""
+    endpoints = (end for broker in image.brokers.values() for end in broker.endpoints if end.name != CONTROLLERS)
+    return any(end.security_protocol in _WITH_SASL or config.allows_anonymous(end.name) for end in endpoints)

@@ -1,0 +1,46 @@
+"""Reads and writes addresses, and the configs `listeners` and `advertised.listeners`. Wrong texts raise `Refused`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import TypeAlias
+
+from tautolog.net.directory import Refused
+
+Address: TypeAlias = tuple[str, int]
+
+
+def read_address(option: str, text: str) -> Address:
+    """Read `HOST:PORT`. `option` is for the error message."""
+    host, colon, port = text.rpartition(":")
+    if not colon or not port.isdecimal() or int(port) > 65_535 or (":" in host and not host.startswith("[")):
+        raise Refused(f"{option} {text}: an address is HOST:PORT, for example 127.0.0.1:9092")
+    return host.strip("[]"), int(port)
+
+
+def join(host: str, port: int) -> str:
+    """Write `HOST:PORT`."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def read_listeners(settings: Mapping[str, str], config: str) -> dict[str, Address]:
+    """Return the addresses in a config by the names of their listeners.
+
+    >>> read_listeners({"listeners": "outside://:9092, SSL://[::1]:9093"}, "listeners")
+    {'OUTSIDE': ('', 9092), 'SSL': ('::1', 9093)}
+    """
+    found = {}
+    for entry in settings[config].split(",") if config in settings else ():
+        name, _, address = entry.strip().partition("://")
+        if not re.fullmatch(r"[\w-]+", name, re.ASCII) or name.upper() in found:
+            raise Refused(
+                f"{config}={settings[config]}: write NAME://HOST:PORT for each listener, with different names"
+            )
+        found[name.upper()] = read_address(config, address)
+    return found
+
+
+def write_listeners(listeners: Mapping[str, Address]) -> str:
+    """The opposite of `read_listeners`."""
+    return ",".join(f"{name}://{join(*address)}" for name, address in listeners.items())

@@ -1,0 +1,187 @@
+"""The SASL login of a connection. The node gets no request except ApiVersions before the login is complete.
+
+    state        accepted requests                      next state
+    new          ApiVersions, SaslHandshake             exchanging
+    exchanging   SaslAuthenticate                       exchanging, or logged in
+    logged in    all                                    exchanging, after SaslHandshake, if the login can expire (KIP-368)
+    expired      SaslHandshake                          exchanging
+
+Any other request closes the connection, and is not decoded. A second login must have the same mechanism and the same user. A
+connection has one attempt: a failure is answered after `connection.failed.authentication.delay.ms`, and closes it. The client does not
+learn the reason, but the audit log has it. After SaslHandshake version 0, the messages of SASL are frames without a header.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache, partial
+from typing import Any, Final
+
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages._base import Buffer, Message
+from tautolog.core.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
+from tautolog.core.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
+from tautolog.core.ports import Instant
+from tautolog.core.security.scram import LoginError
+from tautolog.net.answers import OpenRequest
+from tautolog.net.connection import Connection, State
+from tautolog.net.listener import Listener
+from tautolog.net.security.connections import CheckedConnection, SecureConnection
+from tautolog.net.security.mechanisms import Exchange, Step, Success, advance
+from tautolog.net.security.policy import Policy
+from tautolog.net.security.settings import SASL_AUTHENTICATE, SASL_HANDSHAKE
+from tautolog.wire.codec import API_VERSIONS, decode_request
+from tautolog.wire.frames import SIZE_BYTES
+
+MOST_API_VERSIONS: Final = 4
+"""A client repeats ApiVersions if the broker does not know its version."""
+LONGEST_LOGIN_MS: Final = 2**31 - 1
+"""Some clients keep the lifetime in a timer of 32 bits."""
+
+
+def connections_of(policy: Policy) -> Callable[[Listener], Connection]:
+    """Return the function that creates the connections of a listener."""
+    if policy.protocol.sasl:
+        return partial(SaslConnection, policy, {})
+    return partial(SecureConnection, policy, {}) if policy.protocol.tls else partial(CheckedConnection, policy)
+
+
+@cache
+def _hashing() -> ThreadPoolExecutor:
+    """The one thread that hashes passwords. Many logins wait for each other, and other requests do not wait for them."""
+    return ThreadPoolExecutor(1, "passwords")
+
+
+class _WithoutHeader(OpenRequest):
+    """A message of SASL after SaslHandshake version 0. A failure has no answer."""
+
+    __slots__ = ()
+
+    def encode(self, message: Any) -> list[Buffer]:
+        return [] if message.error_code else [len(message.auth_bytes).to_bytes(SIZE_BYTES) + message.auth_bytes]
+
+
+class SaslConnection(SecureConnection):
+    """A connection of a SASL listener."""
+
+    __slots__ = ("_asked", "_exchange", "_expires_ms", "_mechanism", "_waiting", "_without_header")
+
+    def __init__(self, policy: Policy, logins: dict[SecureConnection, None], listener: Listener) -> None:
+        super().__init__(policy, logins, listener)
+        self._asked = 0
+        self._mechanism = ""
+        self._without_header = False
+        self._exchange: Exchange | None = None
+        self._expires_ms: int | None = None
+        self._waiting: asyncio.Future[Step] | asyncio.TimerHandle | None = None
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Also drop the work for an incomplete login."""
+        if self._waiting is not None:
+            self._waiting.cancel()
+        self._waiting = self._exchange = None
+        super().connection_lost(exc)
+
+    def _request(self, now: Instant, frame: memoryview) -> None:
+        key = int.from_bytes(frame[:2])
+        if self._deadline_ms is not None:
+            self._before_login(now, key, frame)
+        elif self._expires_ms is None or (key != SASL_HANDSHAKE and now.monotonic_ms < self._expires_ms):
+            super()._request(now, frame)
+        elif key == SASL_HANDSHAKE:
+            self._loaded = self._policy.current()
+            self._begin_login()
+            self._choose(*self._open(frame))
+        else:
+            self.deny(LoginError("the login has expired"))
+
+    def _before_login(self, now: Instant, key: int, frame: memoryview) -> None:
+        if self._without_header:
+            request = _WithoutHeader(self, SASL_AUTHENTICATE, 0, 0)
+            self._answers.open.append(request)
+            self._authenticate(request, SaslAuthenticateRequest(bytes(frame)))
+        elif key == SASL_AUTHENTICATE and self._mechanism:
+            self._authenticate(*self._open(frame))
+        elif key == SASL_HANDSHAKE and self._mechanism:
+            refusal = SaslHandshakeResponse(ErrorCode.ILLEGAL_SASL_STATE)
+            self._fail(self._open(frame)[0], refusal, LoginError("a second handshake during the login"))
+        elif key == SASL_HANDSHAKE:
+            self._choose(*self._open(frame))
+        elif key == API_VERSIONS and not self._mechanism and self._asked < MOST_API_VERSIONS:
+            self._asked += 1
+            super()._request(now, frame)
+        else:
+            self.deny(LoginError(f"a request with API key {key} before the login"))
+
+    def _open(self, frame: memoryview) -> tuple[OpenRequest, Any]:
+        """Decode a request of SASL. Later requests wait until it has an answer."""
+        key, version, correlation_id, _, body = decode_request(frame)
+        request = OpenRequest(self, key, version, correlation_id)
+        self._answers.open.append(request)
+        return request, body
+
+    def _choose(self, request: OpenRequest, body: SaslHandshakeRequest) -> None:
+        answer = SaslHandshakeResponse(ErrorCode.NONE, list(self._loaded.mechanisms))
+        if body.mechanism not in self._loaded.mechanisms:
+            answer.error_code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
+            self._fail(request, answer, LoginError(f"the mechanism {body.mechanism[:20]} is not enabled"))
+        elif self._mechanism not in {"", body.mechanism}:
+            self._fail(request, answer, LoginError("a connection cannot change its mechanism"))
+        else:
+            self._mechanism, self._without_header = body.mechanism, request.version == 0
+            request.answer(answer)
+
+    def _authenticate(self, request: OpenRequest, body: SaslAuthenticateRequest) -> None:
+        mechanism = self._loaded.mechanisms[self._mechanism]
+        if self._exchange is not None:
+            self._answer(request, advance(self._exchange, bytes(body.auth_bytes)))
+            return
+        self._exchange = mechanism.begin(bytes(body.auth_bytes))
+        if mechanism.slow:
+            self._waiting = self._listener.loop.run_in_executor(_hashing(), advance, self._exchange, None)
+            self._waiting.add_done_callback(partial(self._hashed, request))
+        else:
+            self._answer(request, advance(self._exchange, None))
+
+    def _hashed(self, request: OpenRequest, step: asyncio.Future[Step]) -> None:
+        if self._state is State.OPEN:
+            self._answer(request, step.result())
+
+    def _answer(self, request: OpenRequest, step: Step) -> None:
+        if isinstance(step, bytes):
+            request.answer(SaslAuthenticateResponse(ErrorCode.NONE, None, step))
+            return
+        self._exchange = None
+        if isinstance(step, LoginError):
+            text = f"Authentication failed: invalid credentials for {self._mechanism}"
+            self._fail(request, SaslAuthenticateResponse(ErrorCode.SASL_AUTHENTICATION_FAILED, text), step)
+            return
+        try:
+            self._end_login(step.user)
+        except LoginError as error:
+            self._answer(request, error)
+        else:
+            request.answer(SaslAuthenticateResponse(ErrorCode.NONE, None, step.last, self._set_expiry(step)))
+
+    def _set_expiry(self, success: Success) -> int:
+        """Return the lifetime of the login, or 0 if it does not expire."""
+        now = self._listener.now()
+        lifetime_ms = min(self._loaded.mechanisms[self._mechanism].lifetime_ms, LONGEST_LOGIN_MS)
+        if success.expires_ms is not None:
+            left_ms = max(success.expires_ms - now.wall_ms, 1000)  # the allowed clock skew accepts a late token
+            lifetime_ms = min(lifetime_ms or LONGEST_LOGIN_MS, left_ms)
+        self._expires_ms = now.monotonic_ms + lifetime_ms if lifetime_ms else None
+        return lifetime_ms
+
+    def _fail(self, request: OpenRequest, answer: Message, error: LoginError) -> None:
+        self._audit(error)
+        delay_ms = int(self._policy.settings().get("connection.failed.authentication.delay.ms", 0))
+        self._waiting = self._listener.loop.call_later(delay_ms / 1000, self._end_with, request, answer)
+
+    def _end_with(self, request: OpenRequest, answer: Message) -> None:
+        if self._state is State.OPEN and not self._transport.is_closing():
+            request.answer(answer)
+            self._send()
+            self.close()

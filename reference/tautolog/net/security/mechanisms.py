@@ -1,0 +1,92 @@
+"""The SASL mechanisms of a listener: PLAIN (RFC 4616), SCRAM and OAUTHBEARER (RFC 7628).
+
+A mechanism gets the first message of a client, and returns an `Exchange`. This generator yields challenges and receives the client's
+answers. It returns a `Success`, or raises `LoginError`.
+"""
+
+from __future__ import annotations
+
+import hmac
+import re
+import secrets
+from collections.abc import Callable, Generator, Mapping
+from typing import NamedTuple, TypeAlias
+
+from tautolog.core.metadata.records import UserScramCredentialRecord
+from tautolog.core.security import scram
+from tautolog.core.security.scram import LoginError
+
+Users: TypeAlias = Callable[[], Mapping[str, Mapping[int, UserScramCredentialRecord]]]
+"""Returns the present users, with their credentials by mechanism."""
+
+
+class Success(NamedTuple):
+    """A client has proved that it is `user`. `last` is the last message to it. `expires_ms` is a time of day."""
+
+    user: str
+    last: bytes = b""
+    expires_ms: int | None = None
+
+
+Exchange: TypeAlias = Generator[bytes, bytes, Success]
+Step: TypeAlias = bytes | Success | LoginError
+
+
+class Mechanism(NamedTuple):
+    """One mechanism. A login lasts for `lifetime_ms`, or without limit if that is 0. A `slow` exchange runs in a thread."""
+
+    begin: Callable[[bytes], Exchange]
+    lifetime_ms: int
+    slow: bool = False
+
+
+def advance(exchange: Exchange, message: bytes | None) -> Step:
+    """Return the next challenge or the result. `message` is None for the first step."""
+    try:
+        return next(exchange) if message is None else exchange.send(message)
+    except StopIteration as end:
+        success: Success = end.value
+        return success
+    except LoginError as error:
+        return LoginError(str(error), error.user)  # without the traceback, which has the password
+
+
+def with_scram(mechanism: scram.Mechanism, users: Users, first: bytes) -> Exchange:
+    """Run SCRAM."""
+    nonce = secrets.token_hex(16).encode()
+    user, last = yield from mechanism.server(first, lambda name: users().get(name, {}).get(mechanism.number), nonce)
+    return Success(user, last)
+
+
+def with_plain(passwords: Mapping[str, str], users: Users, first: bytes) -> Exchange:
+    """Run PLAIN: compare with `passwords`, or if there are none, with the SCRAM credentials of `users`."""
+    yield from ()
+    try:
+        acts_as, user, password = first.decode().split("\0", 2)
+    except ValueError:
+        raise LoginError("the message is not valid PLAIN") from None
+    if acts_as not in {"", user}:
+        raise LoginError("the authorization id is another user", user)
+    if user in passwords:
+        expected, given = passwords[user].encode(), password.encode()
+    elif not passwords and (credentials := dict(users().get(user, {}))):  # a copy, because this runs in a thread
+        keys = credentials[min(credentials)]
+        derived = scram.BY_NUMBER[keys.mechanism].from_password(user, password, keys.salt, keys.iterations)
+        expected, given = keys.stored_key, derived.stored_key
+    else:
+        raise LoginError("unknown user", user)
+    if not password or "\0" in password or not hmac.compare_digest(expected, given):
+        raise LoginError("wrong password", user)
+    return Success(user)
+
+
+def with_token(check: Callable[[bytes], tuple[str, int]], first: bytes) -> Exchange:
+    """Run OAUTHBEARER. Extensions are ignored."""
+    yield from ()
+    found = re.match(rb"[ny],(?:a=([^,]+))?,\x01(?:(?!auth=)[^\x01]+\x01)*auth=(?i:bearer) +([^\x01 ]+)\x01", first)
+    if found is None:
+        raise LoginError("the message is not valid OAUTHBEARER")
+    user, expires_ms = check(found[2])
+    if found[1] is not None and found[1].decode("utf-8", "replace") != user:
+        raise LoginError("the authorization id is another user", user)
+    return Success(user, b"", expires_ms)

@@ -1,0 +1,9 @@
+"""Logins and changes of users get the recorded answers of Apache Kafka."""
+
+from conformance import logins, runner
+from support.logins import ports_in
+
+
+def test_answers_equal_those_of_kafka(serve):
+    broker = serve(logins.settings(dict.fromkeys(logins.NAMES, 0)) | {"allow.anonymous.listeners": "PLAINTEXT"})
+    assert list(runner.differences(runner.recorded("logins"), logins.run(ports_in(broker.log_text())))) == []

@@ -1,0 +1,153 @@
+"""SCRAM, tokens and the security configs, without a broker."""
+
+import json
+import threading
+from base64 import b64decode, b64encode
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import pytest
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from support.secured import Issuer
+from support.served import wait_for
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.metadata.records import RemoveUserScramCredentialRecord, encode
+from tautolog.core.security.scram import BY_NAME, LoginError
+from tautolog.net.security.client import TOKEN_URL, ClientSecurity
+from tautolog.net.security.mechanisms import advance, with_token
+from tautolog.net.security.policy import Security
+from tautolog.net.security.settings import SettingsError
+from tautolog.net.security.tls import server_context
+from tautolog.net.security.tokens import URL, Tokens
+
+SHA_256 = BY_NAME["SCRAM-SHA-256"]
+KEYS = SHA_256.from_password("user", "pencil", b64decode("W22ZaJ0SNY7soEsUEjb6gQ=="))
+
+
+def scram_until_the_proof(nonce=b"%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0"):
+    client = SHA_256.client("user", "pencil", b"rOprNGfwEbeRWgbNEkqO")
+    server = SHA_256.server(next(client), {"user": KEYS}.get, nonce)
+    return client, server, client.send(next(server))
+
+
+def test_scram_gives_the_example_of_rfc_7677():
+    _, server, proof = scram_until_the_proof()
+    assert proof.endswith(b",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=")
+    assert advance(server, proof) == ("user", b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=")
+
+
+def test_scram_refuses_a_recorded_proof_and_a_false_server():
+    client, _, proof = scram_until_the_proof()
+    assert isinstance(advance(scram_until_the_proof(b"another")[1], proof), LoginError)
+    assert isinstance(advance(client, b"v=" + b64encode(bytes(32))), LoginError)
+
+
+def test_snapshot_has_the_credentials():
+    before, after = Metadata(), Metadata()
+    records = [KEYS, KEYS._replace(name="gone"), RemoveUserScramCredentialRecord("gone", 1)]
+    before.commit([encode(record) for record in records], 3)
+    after.restore(before.snapshot(), 3)
+    assert after.image.users == {"user": {1: KEYS}}
+
+
+@pytest.fixture(scope="module")
+def issuer(tmp_path_factory):
+    return Issuer(tmp_path_factory.mktemp("issuer"))
+
+
+def tokens_of(settings, lines=None):
+    return Tokens(BrokerConfig(settings).of_listener("ANY"), lambda _, text: lines.append(text))
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        *({claim: None} for claim in ("exp", "sub", "aud", "iss")),
+        *({"exp": value} for value in (1, float("inf"), [])),
+        {"aud": "other"},
+        {"iss": "issue"},
+        {"sub": 7},
+        {"nbf": 2**40},
+        {"key": ec.generate_private_key(ec.SECP256R1())},
+        {"key": "", "algorithm": "none"},
+        {"key": "x" * 32, "algorithm": "HS256"},
+    ],
+)
+def test_wrong_token_is_refused(issuer, wrong):
+    tokens = tokens_of(issuer.settings())
+    assert tokens.check(issuer.token().encode())[0] == "ann"
+    with pytest.raises(LoginError):
+        tokens.check(issuer.token(**wrong).encode())
+
+
+def test_tokens_and_rotated_keys_come_from_an_identity_provider(tmp_path):
+    class Provider(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n" + Path(issuer["keys"]).read_bytes())
+
+        def do_POST(self):
+            assert self.rfile.read(int(self.headers["Content-Length"])) == b"grant_type=client_credentials"
+            token = issuer.token(sub=b64decode(self.headers["Authorization"].split()[1]).decode())
+            self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n" + json.dumps({"access_token": token}).encode())
+
+    def user(token):
+        return advance(with_token(tokens.check, f"n,,\x01auth=Bearer {token}\x01\x01".encode()), None).user
+
+    issuer = Issuer(tmp_path)
+    with HTTPServer(("127.0.0.1", 0), Provider) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        url = f"http://127.0.0.1:{server.server_port}"
+        login = {"sasl.mechanism": "OAUTHBEARER", "sasl.jaas.config": "M required clientId=a clientSecret='b';"}
+        client = ClientSecurity({"security.protocol": "SASL_PLAINTEXT", TOKEN_URL: url, **login})
+        tokens = tokens_of(issuer.settings() | {URL: url}, [])
+        tokens.start()
+        old = client.token()
+        assert user(old) == "a:b"
+        issuer.rotate("second")
+        wait_for(lambda: user(issuer.token()) == "ann")
+        assert user(old) == ""
+        server.shutdown()
+
+
+def test_key_can_be_encrypted_and_in_the_config(issuer):
+    pem = Path(issuer["broker"]).read_text()
+    key = serialization.load_pem_private_key(pem.encode(), None).private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.BestAvailableEncryption(b"word")
+    )
+    settings = {
+        "ssl.keystore.key": key.decode().replace("\n", " "),
+        "ssl.keystore.certificate.chain": pem[pem.index("-----BEGIN CERTIFICATE") :].replace("\n", ""),
+    }
+    server_context(settings | {"ssl.key.password": "word"})
+    with pytest.raises(SettingsError, match="password is wrong"):
+        server_context(settings)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "reason"),
+    [
+        ("allow.anonymous.listeners", "", "anybody could act as a node"),
+        ("first.user.password", "", "belong together"),
+        ("listener.security.protocol.map", "SSL:TLS", "TLS is unknown"),
+        ("listener.security.protocol.map", "CONTROLLER:SASL_SSL", "sasl.mechanism.controller.protocol is GSSAPI"),
+        ("principal.builder.class", "com.example.Builder", "cannot run Java classes"),
+        ("sasl.enabled.mechanisms", "GSSAPI", "choose from PLAIN"),
+        ("sasl.jaas.config", 'M required user_a="hidden', "cannot be read"),
+        ("sasl.oauthbearer.expected.audience", "", "needs sasl.oauthbearer.expected.audience"),
+        (URL, f"file:{__file__}", "no key set"),
+        ("ssl.cipher.suites", "X", "not supported"),
+        ("ssl.enabled.protocols", "TLSv1.1", "choose TLSv1.2"),
+        ("ssl.keystore.key", "hidden", "only PEM"),
+        ("ssl.keystore.location", "/dev/zero", "regular file"),
+        ("ssl.principal.mapping.rules", "RULE:a/$1/", "invalid group"),
+        ("ssl.truststore.location", "", "needs ssl.truststore.location"),
+    ],
+)
+def test_wrong_config_is_explained_without_its_secret(issuer, name, value, reason):
+    good = issuer.settings() | {"allow.anonymous.listeners": "CONTROLLER", "ssl.client.auth": "required"}
+    with pytest.raises(SettingsError, match=reason) as refusal:
+        Security(BrokerConfig(good | {name: value}), ["SSL", "SASL_SSL"], "CONTROLLER", print)
+    assert "hidden" not in str(refusal.value)
