@@ -8,10 +8,10 @@ differ a little, so the brokers are started several times.
 from __future__ import annotations
 
 import argparse
-import os
 import random
 import statistics
 import tempfile
+import time
 from collections import defaultdict
 from contextlib import ExitStack
 from pathlib import Path
@@ -33,11 +33,10 @@ class WithMetrics(Tautolog):
 
 
 def cpu_ns(broker: Tautolog) -> int:
-    """The CPU time of the main thread. The kernel updates it when the thread waits."""
-    folder = Path(f"/proc/{broker.process.pid}")
-    while (folder / "stat").read_text("ascii").rpartition(") ")[2][0] == "R":
-        os.sched_yield()
-    return int((folder / "schedstat").read_text("ascii").split()[0])
+    """The CPU time of all threads. Linux makes the id of this clock from the process id: see clock_getcpuclockid(3)."""
+    while Path(f"/proc/{broker.process.pid}/stat").read_text("ascii").rpartition(") ")[2][0] == "R":
+        time.sleep(0.001)  # the clock is exact only while the process waits
+    return time.clock_gettime_ns(~broker.process.pid << 3 | 2)
 
 
 def measure(brokers: list[Tautolog], times: dict[str, list[list[float]]]) -> None:

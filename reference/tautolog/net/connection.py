@@ -27,6 +27,7 @@ from tautolog.core.messages.fetch import FetchRequest
 from tautolog.core.node import Peer, Request
 from tautolog.core.ports import Instant
 from tautolog.net.answers import Answers, OpenRequest, UnknownVersion
+from tautolog.net.meter import Sample
 from tautolog.net.receiving import ReceiveBuffer
 from tautolog.wire.codec import decode_request
 from tautolog.wire.frames import SIZE_BYTES
@@ -68,6 +69,7 @@ class Connection(asyncio.BufferedProtocol):
         "_listener",
         "_muted",
         "_reading",
+        "_sample",
         "_state",
         "_transport",
         "_turn_due",
@@ -85,6 +87,7 @@ class Connection(asyncio.BufferedProtocol):
         self._answers = Answers()
         self._frame_limit = listener.frame_limit
         self._reading = True
+        self._sample = Sample()
         self._muted: asyncio.TimerHandle | None = None
         self._turn_due = False
         self._unsent = 0
@@ -312,8 +315,13 @@ class Connection(asyncio.BufferedProtocol):
         driver = self._listener.driver
         if driver.meter is None:
             driver.receive(now, self.peer, Request(key, version, client_id, body, request))
+        elif self._sample.skip and key == self._sample.key:
+            self._sample.skip -= 1
+            driver.receive(now, self.peer, Request(key, version, client_id, body, request))
         else:
-            driver.meter.receive(now, self.peer, Request(key, version, client_id, body, request), len(frame))
+            driver.meter.receive(
+                now, self.peer, Request(key, version, client_id, body, request), len(frame), self._sample
+            )
 
     # answers
 

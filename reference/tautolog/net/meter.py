@@ -8,6 +8,9 @@ The time of a request starts when it is decoded, and ends when its answer is enc
 | remote | waits for replicas, for the controller, for new records or for other members of a group |
 | sync | has the answer, and waits for the disk |
 
+A measurement adds about a tenth to the cost of a small request. So a busy connection passes only a random sample of its produce or
+fetch requests through the meter. With `--slow-request-ms` all requests are measured, because none may be missed.
+
 A broker has a meter only with `--metrics` or `--slow-request-ms`. The counters are plain numbers, because those of the Prometheus
 library take a lock for each change. Their memory is limited, whichever ids the clients choose.
 """
@@ -16,6 +19,7 @@ from __future__ import annotations
 
 import logging
 import math
+import random
 from bisect import bisect_left
 from collections.abc import Callable
 from time import perf_counter
@@ -29,7 +33,9 @@ _log = logging.getLogger("tautolog.request")
 
 BUCKETS_MS: Final = (0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 30_000)
 _BUCKETS_S: Final = tuple(bound / 1000 for bound in BUCKETS_MS)
-_FAST_S: Final = _BUCKETS_S[0]
+BUSY: Final = 100
+"""A connection is busy above this number of produce or fetch requests in a second."""
+MOST_SKIPPED: Final = 100
 MOST_CLIENTS: Final = 1000
 LONGEST_ID: Final = 200
 OTHERS: Final = "(others)"
@@ -61,6 +67,28 @@ class Client:
         self.requests = self.bytes_in = self.bytes_out = 0
 
 
+class Sample:
+    """Chooses the measured requests of one connection. The connection skips the next `skip` requests with this `key`."""
+
+    __slots__ = ("_busy_until", "_weight", "key", "skip")
+
+    def __init__(self) -> None:
+        self.key = self.skip = 0
+        self._weight = 1
+        self._busy_until = 0.0
+
+    def take(self, key: int, seconds: float) -> int:
+        """A request is measured. Return its weight: it also counts for the requests that were skipped before it."""
+        weight = self._weight
+        if key != self.key and weight > 1:
+            return 1
+        self.key = key
+        self._busy_until = min(max(self._busy_until, seconds) + weight / BUSY, seconds + 2)
+        self.skip = random.randrange(MOST_SKIPPED) if self._busy_until > seconds + 1 else 0  # noqa: S311  # no secret
+        self._weight = self.skip + 1
+        return weight
+
+
 class Meter:
     """Passes requests to `receive`, and measures them. A request is slow from `slow_ms` on."""
 
@@ -76,7 +104,7 @@ class Meter:
         self.times = [*self._of_clients.values(), self._of_nodes[FETCH]]
         self.clients: dict[str | None, Client] = {}
 
-    def receive(self, now: Instant, peer: Peer, request: Request, size: int) -> None:
+    def receive(self, now: Instant, peer: Peer, request: Request, size: int, sample: Sample) -> None:
         """Pass on a request of `size` bytes. Its token is an `OpenRequest`."""
         began = perf_counter()
         self._receive(now, peer, request)
@@ -86,16 +114,11 @@ class Meter:
         else:
             times = self._of_clients[request.key]
             client = self.clients.get(request.client_id) or self._client(request.client_id or "")
-        client.requests += 1
-        client.bytes_in += size
+        weight = sample.take(request.key, began) if request.key <= FETCH and self._slow_s == math.inf else 1
+        client.requests += weight
+        client.bytes_in += weight * size
         chunks = request.token.answer_bytes
-        if chunks is not None and local <= _FAST_S:  # the most frequent case needs no object
-            times.counts[0] += 1
-            times.seconds += local
-            for chunk in chunks:
-                client.bytes_out += len(chunk)
-            return
-        timing = Timing(self, times, client, peer, request.client_id, began, local)
+        timing = Timing(self, times, client, peer, request.client_id, began, local, weight)
         if chunks is not None:
             self.finish(timing, began + local, sum(map(len, chunks)))
             return
@@ -106,9 +129,9 @@ class Meter:
     def finish(self, timing: Timing, ended: float, size: int) -> None:
         """Count a request that has its answer of `size` bytes."""
         total = ended - timing.began
-        timing.times.counts[bisect_left(_BUCKETS_S, total)] += 1
-        timing.times.seconds += total
-        timing.client.bytes_out += size
+        timing.times.counts[bisect_left(_BUCKETS_S, total)] += timing.weight
+        timing.times.seconds += timing.weight * total
+        timing.client.bytes_out += timing.weight * size
         if total >= self._slow_s:
             self._report(timing, ended)
 
@@ -154,10 +177,18 @@ class Meter:
 class Timing:
     """The times of one request, in seconds. It does not keep the request, which has views of the receive buffer."""
 
-    __slots__ = ("_meter", "began", "client", "client_id", "decided", "local", "peer", "times")
+    __slots__ = ("_meter", "began", "client", "client_id", "decided", "local", "peer", "times", "weight")
 
     def __init__(
-        self, meter: Meter, times: Times, client: Client, peer: Peer, client_id: str | None, began: float, local: float
+        self,
+        meter: Meter,
+        times: Times,
+        client: Client,
+        peer: Peer,
+        client_id: str | None,
+        began: float,
+        local: float,
+        weight: int,
     ) -> None:
         self._meter = meter
         self.times = times
@@ -166,6 +197,7 @@ class Timing:
         self.client_id = client_id
         self.began = began
         self.local = local
+        self.weight = weight
         self.decided: float | None = None
 
     def decide(self) -> None:

@@ -8,6 +8,7 @@ import pytest
 from support.browser import open_tab
 from support.observed import ATTACK, console_url, write
 from support.raw_client import RawClient
+from tautolog.core.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from tautolog.core.records.record import Record
 from tautolog.worker.store import WorkerStatus, open_store
 
@@ -103,7 +104,9 @@ def test_token_opens_the_page_with_the_workers(tab, serve, tmp_path, monkeypatch
 def test_ten_thousand_partitions(tab, serve):
     broker = serve({"log.retention.ms": "-1"}, fsync="never", arguments=("--console=127.0.0.1:0",))
     with RawClient(broker.address) as client:
-        assert client.create("wide", 10_000) == 0
+        client.create("wide", 5000)  # one request may not create all of them
+        more = CreatePartitionsRequest([CreatePartitionsTopic("wide", 10_000, None)], 100_000)
+        assert client.ask(37, 3, more).results[0].error_code == 0
         for index in range(9, 10_000, 10):
             write(client, "wide", [Record(0, index, b"key-%d" % index, b"v")], index)
     tab.visit(f"{console_url(broker)}#topic?name=wide", "1–50 of 10,000")

@@ -13,6 +13,8 @@ from support.observed import commit, get, metrics_urls, scrape
 from support.raw_client import FETCH, RawClient, batch, fetch_request
 from support.served import Served, wait_for
 from tautolog.cli.main import tautolog
+from tautolog.experiments.systems.kafka import KafkaClient
+from tautolog.net.meter import MOST_SKIPPED
 from tautolog.web import MOST_CONNECTIONS
 
 TOPICS = "kafka_server_brokertopicmetrics_"
@@ -53,6 +55,16 @@ def test_counts_are_exact(served, url):
     assert found["kafka_consumergroup_lag", 'a "group"\n', "0", "counted"] == 4
     assert found["kafka_network_requestmetrics_totaltimems_bucket", "+Inf", "Produce"] == 3
     assert found["kafka_network_requestmetrics_totaltimems_count", "FetchConsumer"] == 2
+
+
+@pytest.mark.nightly
+def test_requests_of_a_busy_connection_are_counted(serve):
+    broker = serve(arguments=("--metrics=127.0.0.1:0",))
+    with KafkaClient(broker.port, "busy") as client:
+        client.produce(100, count=3000)
+    found = scrape(metrics_urls(broker)[0])
+    assert found[f"{TOPICS}messagesin_total", "busy"] == 3000
+    assert 3000 - MOST_SKIPPED <= found["kafka_network_requestmetrics_requests_total", "Produce"] <= 3000
 
 
 @pytest.mark.nightly

@@ -19,7 +19,7 @@ def lab(monkeypatch):
 
     def request(key, local=0, remote=0, sync=0, client="c"):
         token = OpenRequest(Mock(), key, 0, 0)
-        lab.meter.receive(None, Peer(1, "/host"), Request(key, 0, client, local, token), 10)
+        lab.meter.receive(None, Peer(1, "/host"), Request(key, 0, client, local, token), 10, meter.Sample())
         lab.ms += remote
         token.decide()
         lab.ms += sync
@@ -39,6 +39,19 @@ def test_slow_request_is_named_with_its_parts(lab, caplog):
     ]
     counts = lab.meter.times[PRODUCE].counts
     assert [bound for bound, count in zip(meter.BUCKETS_MS, counts, strict=False) if count] == [10, 500]
+
+
+@pytest.mark.parametrize(("per_second", "least", "most"), [(90, 20_000, 20_000), (5000, 100, 1000)])
+def test_only_busy_connections_are_sampled_and_the_weights_add_up(per_second, least, most):
+    sample, weights = meter.Sample(), []
+    for number in range(20_000):
+        if sample.skip:
+            sample.skip -= 1
+            assert sample.take(FETCH, number / per_second) == 1
+        else:
+            weights.append(sample.take(PRODUCE, number / per_second))
+            assert sum(weights) == number + 1
+    assert least <= len(weights) <= most
 
 
 def test_lines_are_limited(lab, caplog):
