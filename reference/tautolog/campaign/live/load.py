@@ -18,6 +18,10 @@ from tautolog.campaign.live.member import Member
 
 WAIT_SECONDS: Final = 60.0
 """At the end, the run waits this long for a cluster that makes no progress."""
+IDEMPOTENT: Final = "producer=idempotent,allow=unseen"
+"""The rules of the checkers. `vanished` finds each loss. `unseen` would also report a cluster that is only down."""
+PLAIN: Final = "producer=plain,allow=unseen+int-poll-skip+int-nonmonotonic-poll"
+"""The rules without idempotence. A loss is still a violation. A retry may store a record twice, so it has no single position."""
 ORDERS: Final = 10**9
 """The orders of producer n have the numbers from n times this."""
 
@@ -41,9 +45,7 @@ class Load:
         ]
         self._members = [Member(client, recorder, places[0].topic) for client in consumers]
         self._clients: list[OrderProducer | Member] = [*self._producers, *self._members]
-        # A loss is a violation with any `acks`. `vanished` finds it; `unseen` would also report a cluster that is only down.
-        kind = "idempotent" if producers[0].config["enable_idempotence"] else "plain"
-        recorder.event("cluster", "info", "rules", f"producer={kind},allow=unseen")
+        recorder.event("cluster", "info", "rules", IDEMPOTENT if producers[0].config["enable_idempotence"] else PLAIN)
 
     def __enter__(self) -> None:
         for client in self._clients:

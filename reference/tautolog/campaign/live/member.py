@@ -103,6 +103,8 @@ class Member(ConsumerRebalanceListener):  # type: ignore[misc]  # a class of an 
         """Ask for a committed offset, so that the checkers find a lost commit."""
         self._event("invoke", "committed", None)
         try:
+            # After a timeout, kafka-python gives the late answer to the next call. So only the second answer is surely new.
+            self._consumer.committed(place, timeout_ms=CALL_MS)
             offset = self._consumer.committed(place, timeout_ms=CALL_MS)
         except KafkaError as error:
             self._unknown("committed", None, error)
