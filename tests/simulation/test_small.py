@@ -14,3 +14,10 @@ def test_small_run_holds_and_its_plan_repeats_it(name):
     assert result.outcome is Outcome.HOLDS, result.verdict.reason
     assert result.plan.workload["clients"] == ["producer-1", "group-1-member-1", "group-1-member-2"]
     assert run_plan(result.plan).digest == result.digest
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("first", range(0, 10_000, 250))
+def test_ten_thousand_seeds_raise_no_alarm(first):
+    results = (run_seed(seed, PROFILES["small"]) for seed in range(first, first + 250))
+    assert {one.seed: one.verdict.reason for one in results if one.outcome is not Outcome.HOLDS} == {}
