@@ -17,6 +17,7 @@ from aiokafka import AIOKafkaProducer
 from faststream import FastStream
 from faststream.kafka import KafkaBroker
 
+from tautolog.testing import assert_holds
 from tautolog.testing.exploring import Explorer
 from tautolog.testing.run import Settings
 
@@ -45,6 +46,25 @@ def test_redis_client_runs(failure):
         assert await client.get("kept") == "1"
 
     assert not failure(test, faults=())
+
+
+@pytest.mark.parametrize(("acks", "found"), [(1, "pears was acknowledged at offset 1 of orders-0"), ("all", "")])
+def test_history_shows_whether_records_survive_the_leader(failure, acks, found):
+    async def test(world):
+        cluster = await world.kafka(brokers=3, topics={"orders": 1})
+        history, leader = cluster.history(), cluster.leader("orders")
+        async with AIOKafkaProducer(bootstrap_servers=cluster.bootstrap, acks=acks) as producer:
+            await producer.send_and_wait("orders", b"apples")
+            await asyncio.sleep(1)
+            leader.cut_off()
+            await producer.send("orders", b"pears")
+            await world.until(lambda: cluster.leader("orders") is not leader)
+            leader.resume()
+        assert_holds(history)
+
+    text = failure(test, faults=())
+    assert found in text
+    assert bool(text) == bool(found)
 
 
 def test_faststream_application_runs(failure):

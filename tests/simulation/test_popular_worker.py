@@ -35,11 +35,16 @@ async def scenario(world):
             await asyncio.sleep(1)
     await world.healed()
     await world.until(lambda: len(set(charged)) == ORDERS, seconds=60)
-    assert sorted(set(charged)) == list(range(ORDERS))
+    lost = set(range(ORDERS)) - set(charged)
+    assert not lost, f"these orders were never charged: {lost}"
 
 
 def test_popular_worker_loses_an_order(tmp_path):
     failure = Explorer(scenario, Settings(), "popular_worker", tmp_path).explore().failure
-    assert "assert sorted(set(charged))" in failure
+    assert "these orders were never charged" in failure
     [path] = tmp_path.glob(".tautolog/*.json")
     assert 1 <= len(plans.read(path).faults) <= 2
+    picture = path.with_suffix(".html")
+    assert picture.name in failure
+    for text in ("SET dedup:", "(nil)", "commit offset", "worker ends"):
+        assert text in picture.read_text(encoding="utf-8")

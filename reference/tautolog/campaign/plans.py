@@ -85,7 +85,7 @@ def run_plan(plan: Plan, watch: Watch | None = None) -> Result:
         make_broker=Broker if watch is None else watch.make_broker,
     )
     if watch is not None:
-        watch.attach(run)
+        watch.attach(run.world, run.recorder.clients)
     result = run.execute()
     settings = {**plan.settings, "tautolog": __version__}
     ran = attrs.evolve(plan, faults=result.plan.faults, settings=settings, digest=result.digest)

@@ -206,7 +206,7 @@ class Kafka(Brokers):
             lines = log.read().splitlines()
         shown = lines[-LOG_LINES:]
         found = [f"the end of {self._log}:", *shown]
-        if self._history is not None:
+        if self._history is not None and self._history.path is not None:
             events = "".join(f"{json.dumps(event)}\n" for event in self._history.events())
             self._history.path.write_text(events, encoding="utf-8")
             found.append(f"recorded history: {self._history.path}")

@@ -77,12 +77,14 @@ class Explorer:
             report.failure = f"The plan fails again, in {same}.\n\n{_faults(plan.faults)}\n\n{_details(result, output)}"
         return report
 
-    def runs(self, wanted: Iterable[tuple[int, Sequence[Fault] | None]]) -> Generator[tuple[Result, str], None, None]:
+    def runs(
+        self, wanted: Iterable[tuple[int, Sequence[Fault] | None]], *, drawn: bool = False
+    ) -> Generator[tuple[Result, str], None, None]:
         """Run seeds with their faults, or with drawn ones. Yield each result and output, in the same order."""
         seeds: list[int] = []
 
         def job(seed: int, faults: Sequence[Fault] | None) -> Any:
-            return attrs.asdict(run(self._test, self._settings, seed, faults))
+            return attrs.asdict(run(self._test, self._settings, seed, faults, drawn=drawn))
 
         def jobs() -> Iterable[Callable[[], Any]]:
             for seed, faults in wanted:
@@ -129,8 +131,18 @@ class Explorer:
         shrunk = f", shrunk from {len(faults)} faults to {len(fewest)}" if len(fewest) < len(faults) else ""
         return (
             f"Seed {first.seed} fails{shrunk}.\n\n{_faults(fewest)}\n\n{_details(*last)}\n\n"
-            f"Run it again:  pytest --sim-plan {path}"
+            f"{self._draw(plan, path.with_suffix('.html'), first.error)}Run it again:  pytest --sim-plan {path}"
         )
+
+    def _draw(self, plan: Plan, path: Path, error: str) -> str:
+        """Write the picture of a failure, and return the line that names it. A run that died has none."""
+        if error == "died":
+            return ""
+        [(result, _)] = self.runs([(plan.seed, plan.faults)], drawn=True)
+        if result.error != error:
+            return "Picture:       none, because the drawn run ended in another way\n"
+        path.write_text(result.picture, encoding="utf-8")
+        return f"Picture:       {path}\n"
 
     def _save(self, plan: Plan) -> Path:
         folder = self._root / FOLDER

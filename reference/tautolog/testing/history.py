@@ -95,12 +95,17 @@ class History:
     """
 
     def __init__(
-        self, path: Path, addresses: Iterable[str], read_all: Callable[[dict[Place, int]], list[Received]]
+        self,
+        path: Path | None,
+        addresses: Iterable[str],
+        read_all: Callable[[dict[Place, int]], list[Received]],
+        now_ns: Callable[[], int] = time.monotonic_ns,
     ) -> None:
         self.path = path
         self.addresses = frozenset(addresses)
         self.recording = True
         self._read_all = read_all
+        self._now_ns = now_ns
         self._events: list[Event] = []
         self._sent: dict[int, Sent] = {}
         self._numbers = count(1)
@@ -150,7 +155,7 @@ class History:
 
     def add(self, process: str, kind: str, function: str, value: Callable[[], Any]) -> None:
         """Add an event. `value` is called in the end, when the partition of each record is known."""
-        self._events.append((time.monotonic_ns(), process, kind, function, value))
+        self._events.append((self._now_ns(), process, kind, function, value))
 
     def __iter__(self) -> Iterator[dict[str, Any]]:
         if self.recording:

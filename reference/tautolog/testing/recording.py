@@ -27,7 +27,6 @@ def history_of(addresses: str | Iterable[str]) -> History | None:
     return next((found for found in histories if found.recording and not found.addresses.isdisjoint(wanted)), None)
 
 
-@functools.cache
 def install() -> None:
     """Wrap the clients of all libraries that are installed."""
     for name, wrap in (("aiokafka", wrap_aiokafka), ("kafka", wrap_kafka_python), ("confluent_kafka", wrap_confluent)):
@@ -35,6 +34,7 @@ def install() -> None:
             wrap(import_module(name))
 
 
+@functools.cache
 def wrap_aiokafka(library: ModuleType) -> None:
     """Wrap the methods that send and return records."""
     producer, consumer = library.AIOKafkaProducer, library.AIOKafkaConsumer
@@ -84,6 +84,7 @@ def wrap_aiokafka(library: ModuleType) -> None:
     producer.send, consumer.getone, consumer.getmany = recorded_send, recorded_getone, recorded_getmany
 
 
+@functools.cache
 def wrap_kafka_python(library: ModuleType) -> None:
     """Wrap the methods that send and return records. The iterator of a consumer calls `poll`."""
     producer, consumer = library.KafkaProducer, library.KafkaConsumer
@@ -117,6 +118,7 @@ def wrap_kafka_python(library: ModuleType) -> None:
     producer.send, consumer.poll = recorded_send, recorded_poll
 
 
+@functools.cache
 def wrap_confluent(library: ModuleType) -> None:
     """Put subclasses in the place of `Producer` and `Consumer`, in every module that has imported them.
 

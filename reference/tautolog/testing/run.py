@@ -13,6 +13,8 @@ from typing import Any, Final
 
 import attrs
 
+from tautolog.campaign.drawing.watching import Watch
+from tautolog.core.broker import Broker
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import Fault
 from tautolog.sim.machine import NodeFailed, Process
@@ -67,6 +69,8 @@ class Result:
     log: list[str] = attrs.field(factory=list)
     codecs: list[list[list[int]]] = attrs.field(factory=lambda: [[], []])
     """The codecs that the run compiled. Later runs need not compile them again."""
+    picture: str = ""
+    """The HTML page of a failed run, if it was drawn."""
 
 
 class _Log(logging.Handler):
@@ -91,7 +95,9 @@ class _Log(logging.Handler):
         self.lines.append(f"{self._world.now_ns / SECOND:9.3f} s  {process} {level}: {text}")
 
 
-def run(test: Test, settings: Settings, seed: int, plan: Sequence[Fault] | None = None) -> Result:
+def run(
+    test: Test, settings: Settings, seed: int, plan: Sequence[Fault] | None = None, *, drawn: bool = False
+) -> Result:
     """Run a test once. This process cannot be used for anything else afterwards: killed programs are left as they are."""
     world = World(Seeded(seed))
     world.observers.add(TEST)
@@ -99,7 +105,11 @@ def run(test: Test, settings: Settings, seed: int, plan: Sequence[Fault] | None 
     logging.root.handlers[:] = [log]
     world.on_report = lambda process, level, text: log.add(process, level, text) if level != "info" else None
     injector = Injector(world, settings.faults, settings.fault_seconds, settings.most_faults, plan)
-    main = world.add_application(TEST, lambda _: test(SimulatedWorld(world, injector)))
+    watch = Watch()
+    if drawn:
+        watch.attach(world)
+    simulated = SimulatedWorld(world, injector, watch.make_broker if drawn else Broker)
+    main = world.add_application(TEST, lambda _: test(simulated))
     error: BaseException | None = None
     _pins.append(pinned(world))
     _pins[0].__enter__()
@@ -117,6 +127,11 @@ def run(test: Test, settings: Settings, seed: int, plan: Sequence[Fault] | None 
             error = main.main.exception()
     except (NodeFailed, CannotSimulate) as failure:
         error = failure
+    picture = ""
+    if drawn and error is not None:
+        from tautolog.testing.picture import draw  # noqa: PLC0415  # it loads the checkers and the models
+
+        picture = draw(watch, injector.struck, world.now_ns, error)
     return Result(
         seed=seed,
         digest=_digest(world),
@@ -126,6 +141,7 @@ def run(test: Test, settings: Settings, seed: int, plan: Sequence[Fault] | None 
         text="" if error is None else _describe(error),
         log=list(log.lines) if error is not None else [],
         codecs=compiled(),
+        picture=picture,
     )
 
 

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
+from tautolog.core.broker import Broker
+from tautolog.core.records.record import batch_records
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.cluster import PORT, add_brokers, all_ready
 from tautolog.sim.machine import State
 from tautolog.sim.scheduler import SECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
+from tautolog.testing import recording
+from tautolog.testing.history import History, Place, Received
 from tautolog.testing.hosts import POLL_SECONDS, Host, Program, start_soon
 from tautolog.testing.injector import Injector
 
@@ -41,6 +46,29 @@ class Kafka:
             raise LookupError(f"{topic}-{partition} has no leader")
         return self.brokers[int(state.leader) - 1]
 
+    def history(self) -> History:
+        """Begin to record what the clients of aiokafka send and get, on all hosts. `assert_holds` checks the result."""
+        recording.wrap_aiokafka(import_module("aiokafka"))
+        history = History(None, self.bootstrap.split(","), self._read_all, lambda: self._world.now_ns)
+        recording.histories.add(history)
+        return history
+
+    def _read_all(self, places: Iterable[Place]) -> list[Received]:
+        """The records of these partitions, from the logs of their leaders. No simulated time passes."""
+        found = []
+        for place in places:
+            process = self._processes[self.brokers.index(self.leader(*place))]
+            if process.node is None:
+                raise RuntimeError(
+                    f"{process.name} does not run: call `await world.healed()` before the history is checked"
+                )
+            with process.disk.without_faults():
+                for batch, chunk in process.node.replicas.get(*place).log.batches(0):
+                    for record in () if batch.is_control else batch_records(chunk, batch):
+                        value = None if record.value is None else bytes(record.value)
+                        found.append(Received(*place, record.offset, record.headers, value))
+        return found
+
     async def create_topic(self, name: str, partitions: int = 1, configs: Mapping[str, str] | None = None) -> None:
         """Create a topic, and wait until it can be used."""
         bootstrap = [(host.name, PORT) for host in self.brokers]
@@ -69,8 +97,9 @@ class Kafka:
 class SimulatedWorld:
     """The first argument of a simulated test."""
 
-    def __init__(self, world: World, injector: Injector) -> None:
+    def __init__(self, world: World, injector: Injector, make_broker: Callable[..., Broker]) -> None:
         self._world = world
+        self._make_broker = make_broker
         self._injector = injector
         self._hosts: dict[str, Host] = {}
 
@@ -105,7 +134,7 @@ class SimulatedWorld:
             "replica.fetch.wait.max.ms": "2000",  # followers without new records send fewer requests
         }
         names = [f"kafka-{number}" for number in range(1, brokers + 1)]
-        processes = add_brokers(self._world, names, {**defaults, **(settings or {})})
+        processes = add_brokers(self._world, names, {**defaults, **(settings or {})}, make_broker=self._make_broker)
         for process in processes:
             start_soon(process)
         if not await self.until(lambda: all_ready(processes), START_SECONDS):

@@ -29,6 +29,8 @@ class Said(NamedTuple):
 
 def api_of(message: Message) -> str:
     """The name of the API, as in Kafka's documentation: `OffsetCommit`."""
+    if not message.is_kafka:
+        return "TCP"
     request = message.request or message
     key = int.from_bytes(request.frame[:2], "big")
     return "".join(part.capitalize() for part in NAMES[key].split("_"))
@@ -36,6 +38,8 @@ def api_of(message: Message) -> str:
 
 def said(message: Message, topics: Mapping[bytes, str]) -> list[Said]:
     """The parts of the message, one for each log. `topics` has the name of each topic id."""
+    if not message.is_kafka:
+        return []
     request = message.request or message
     key, version = int.from_bytes(request.frame[:2], "big"), int.from_bytes(request.frame[2:4], "big")
     if key == API_VERSIONS:
@@ -74,8 +78,8 @@ _INDEXES: Final = ("index", "partition", "partition_index")
 
 
 def _values(data: Buffer) -> str:
-    """The first word of each record. The rest is padding."""
-    values = [bytes(record.value or b"").split(b" ")[0].decode(errors="replace") for record in records(data)]
+    """The first word of each record. In campaigns, the rest is padding."""
+    values = [bytes(record.value or b"").split(b" ")[0][:24].decode(errors="replace") for record in records(data)]
     return ", ".join(values) if len(values) <= FEW else f"{len(values)} records"
 
 
@@ -105,6 +109,10 @@ def _fetched(part: Any) -> tuple[str, int]:
     return f"record {first}, {watermark}" if first == last else f"records {first}–{last}, {watermark}", DATA
 
 
+def _commit(part: Any) -> tuple[str, int]:
+    return f"commit offset {part.committed_offset}", DATA
+
+
 def _proposed(part: Any) -> tuple[str, int]:
     members = part.new_isr or [one.broker_id for one in part.new_isr_with_epochs]
     return f"in sync: {', '.join(map(str, members))}", NOTABLE
@@ -131,6 +139,7 @@ _TEXTS: Final[dict[tuple[str, bool], Callable[[Any], tuple[str, int]]]] = {
     ("produce", True): _stored,
     ("fetch", False): _fetch,
     ("fetch", True): _fetched,
+    ("offset_commit", False): _commit,
     ("alter_partition", False): _proposed,
     ("alter_partition", True): _accepted,
     ("vote", False): _vote,

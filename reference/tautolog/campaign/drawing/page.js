@@ -45,7 +45,7 @@
   // ---- the places of columns
   const place = new Map();
   const layColumns = (list) => {
-    const used = new Set(scene.brokers);
+    const used = new Set(scene.states.some(([, , log]) => log === view.log) ? scene.brokers : []);
     for (const row of list) {
       if (row.message) { used.add(row.message[2]); used.add(row.message[3]); }
       if (row.moment) row.moment.places.forEach((p) => used.add(p));

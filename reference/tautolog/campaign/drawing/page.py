@@ -7,6 +7,7 @@ from pathlib import Path
 from tautolog.campaign.drawing.scene import Scene, as_json, build_scene
 from tautolog.campaign.drawing.watching import Watch
 from tautolog.campaign.run import Result
+from tautolog_checkers import Outcome
 from tautolog_checkers.guarantees import broken_guarantee
 from tautolog_checkers.report.page import HEADLINES, embedded, filled, plain
 from tautolog_spec.bugs import find_bug
@@ -16,15 +17,19 @@ ASSETS = Path(__file__).parent
 
 def render_page(watch: Watch, result: Result, title: str) -> str:
     """The page of a run that was watched."""
-    scene = build_scene(watch, result)
+    summary = _sentence(result) + "".join(map(_protection, result.plan.without))
+    return render_scene(build_scene(watch, result), title, result.outcome, summary)
+
+
+def render_scene(scene: Scene, title: str, outcome: Outcome, summary: str) -> str:
+    """The page of a scene. `summary` is the HTML below the headline."""
     parts = {
         "style": (ASSETS / "page.css").read_text(encoding="utf-8"),
         "script": (ASSETS / "page.js").read_text(encoding="utf-8"),
         "title": plain(title),
-        "verdict": str(result.outcome),
-        "headline": HEADLINES[result.outcome],
-        "sentence": _sentence(result),
-        "protection": "".join(map(_protection, result.plan.without)),
+        "verdict": str(outcome),
+        "headline": HEADLINES[outcome],
+        "summary": summary,
         "moments": _moments(scene),
         "scene": embedded(as_json(scene)),
     }

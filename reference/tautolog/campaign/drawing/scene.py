@@ -61,19 +61,25 @@ class Scene:
 
 
 def build_scene(watch: Watch, result: Result) -> Scene:
-    """Choose the content of the page."""
+    """Choose the content of the page for the run of a campaign."""
     history = read_lines(result.history, Problems(f"seed {result.seed}"))
     end_ns = _end(history)
+    findings = [*_operations(history, result, watch.clients), *_violation(result, end_ns)]
+    scene = watched_scene(watch, result.plan.faults, end_ns, findings)
+    return attrs.evolve(scene, focus=_focus(scene.logs, result))
+
+
+def watched_scene(watch: Watch, faults: Iterable[Fault], end_ns: int, findings: Iterable[Moment]) -> Scene:
+    """The scene of any run up to `end_ns`. `findings` are the moments that only the caller knows."""
     states = tuple(state for state in watch.logs if state.time_ns <= end_ns)
     names = sorted({state.log for state in states} - {METADATA})
     logs = (*names, METADATA)
     down = tuple(_down(watch, end_ns))
     moments = [
-        *_faults(result.plan.faults, end_ns),
+        *_faults(faults, end_ns),
         *(Moment(time, "end", f"{name} runs again", (name,)) for name, _, time in down if time < end_ns),
         *_changes(states, watch.started),
-        *_operations(history, result, watch.clients),
-        *_violation(result, end_ns),
+        *findings,
     ]
     moments.sort(key=lambda one: one.time_ns)
     messages = tuple(
@@ -88,7 +94,7 @@ def build_scene(watch: Watch, result: Result) -> Scene:
         columns=_columns(brokers, [one for one, _ in messages]),
         brokers=brokers,
         logs=logs,
-        focus=_focus(logs, result),
+        focus=logs[0],
         moments=tuple(moments),
         messages=messages,
         shown=shown,
@@ -106,6 +112,8 @@ def _end(history: History) -> int:
 def _columns(brokers: Sequence[str], messages: Iterable[Message]) -> tuple[str, ...]:
     clients: dict[str, bool] = {}
     for message in messages:
+        if message.target not in brokers:
+            clients.setdefault(message.target, False)
         if message.source not in brokers:
             clients[message.source] = clients.get(message.source, False) or api_of(message) == "Produce"
     writers = sorted(name for name, writes in clients.items() if writes)
@@ -266,7 +274,7 @@ def as_json(scene: Scene) -> dict[str, Any]:
                 column[message.source],
                 column[message.target],
                 apis.index(api_of(message)),
-                int(message.request is not None),
+                int(not message.pipe.to_listener),
                 [
                     [log[part.log], part.text, scene.shown[part.log].get(position, 0 if part.weight else -1)]
                     for part in parts

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import attrs
 
-from tautolog.campaign.run import Run
 from tautolog.campaign.steps import after_each_step
 from tautolog.core.broker import Broker
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.sim.network import Connection, Pipe
+from tautolog.sim.world import World
 
 METADATA: Final = "metadata"
 """The name of the metadata log, whose leader is the active controller."""
@@ -34,6 +34,8 @@ class Message:
     frame: bytes
     request: Message | None = None
     arrived_ns: int | None = None
+    is_kafka: bool = True
+    """False for the bytes of one write in another protocol, such as Redis or HTTP."""
 
     @property
     def source(self) -> str:
@@ -91,16 +93,15 @@ class Watch:
         """The starts of brokers: time and name."""
         self.ended: list[tuple[int, str]] = []
         """The ends of processes: time and name."""
-        self.clients: list[str] = []
+        self.clients: Sequence[str] = ()
         """The client of each process in the history."""
         self._now_ns: Callable[[], int] = int
         self._streams: dict[Pipe, _Stream] = {}
         self._known: dict[tuple[str, str], State] = {}
 
-    def attach(self, run: Run) -> None:
-        """Watch this run from its start on. Its brokers must come from `make_broker`."""
-        world = run.world
-        self.clients = run.recorder.clients
+    def attach(self, world: World, clients: Sequence[str] = ()) -> None:
+        """Watch a run from its start on. Its brokers must come from `make_broker`."""
+        self.clients = clients
         self._now_ns = lambda: world.now_ns
         world.network.on_sent, world.network.on_arrived = self._sent, self._arrived
         end = world.on_end
@@ -144,6 +145,10 @@ class Watch:
     def _sent(self, pipe: Pipe, data: bytes) -> None:
         stream = self._streams.setdefault(pipe, _Stream())
         stream.written += len(data)
+        if all(name != pipe.connection.listener.host for _, name in self.started):
+            self.messages.append(Message(self._now_ns(), pipe, data, is_kafka=False))
+            stream.under_way.append((stream.written, self.messages[-1]))
+            return
         data = stream.rest + data
         begin = 0
         while len(data) - begin >= 4:
