@@ -26,6 +26,7 @@ from multiprocessing.process import BaseProcess
 from pathlib import Path
 from typing import NamedTuple, TextIO
 
+from tautolog.core.configs.broker import REPLICATION_FACTORS
 from tautolog.core.node import CONTROLLERS
 from tautolog.core.services import CLIENTS
 from tautolog.net.addresses import Address, join, read_listeners, write_listeners
@@ -48,7 +49,6 @@ ONE_BROKER = frozenset(
     }
 )
 """Configs with a different value for each broker."""
-COPIES = ("default.replication.factor", "offsets.topic.replication.factor")
 STOP_S = 12.0
 """How long a broker may take to stop before it is killed."""
 
@@ -162,7 +162,7 @@ def configure(plan: Plan) -> dict[int, Path]:
         raise Refused(
             f"--set {name}: --brokers chooses it for each broker; leave it out, or start each broker with --config"
         )
-    for name in COPIES:
+    for name in REPLICATION_FACTORS:
         if int(plan.settings.get(name, 1)) > plan.brokers:
             raise Refused(
                 f"{name}={plan.settings[name]} is more than --brokers {plan.brokers}: each replica needs a broker"
@@ -192,7 +192,7 @@ def configure(plan: Plan) -> dict[int, Path]:
             "log.dirs": str(folder),
             "fsync": plan.fsync,
             "fsync.interval.ms": str(plan.fsync_interval_ms),
-        } | dict.fromkeys(COPIES, str(min(3, plan.brokers)))
+        } | dict.fromkeys(REPLICATION_FACTORS, str(min(3, plan.brokers)))
         if plan.own:
             configs |= plan.own[number - 1]
         if plan.racks:

@@ -11,7 +11,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
-from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.configs.broker import REPLICATION_FACTORS, BrokerConfig
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
@@ -52,14 +52,12 @@ class Cluster:
         self._stack = ExitStack()
         ports = reserve(2 * brokers, self._stack)
         voters = tuple((number, "127.0.0.1", ports[-number]) for number in range(1, brokers + 1))
-        copies = str(min(3, brokers))
         defaults = {
             "broker.session.timeout.ms": "3000",
-            "default.replication.factor": copies,
             "group.initial.rebalance.delay.ms": "0",
             "min.insync.replicas": str(min(2, brokers)),
             "offsets.topic.num.partitions": "1",
-            "offsets.topic.replication.factor": copies,
+            **dict.fromkeys(REPLICATION_FACTORS, str(min(3, brokers))),
         }
         cluster_id = fresh_id()
         self.brokers: dict[int, BrokerProcess] = {}

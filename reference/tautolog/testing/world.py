@@ -8,6 +8,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from tautolog.core.broker import Broker
+from tautolog.core.configs.broker import REPLICATION_FACTORS
 from tautolog.core.records.record import batch_records
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.cluster import PORT, add_brokers, all_ready
@@ -124,12 +125,10 @@ class SimulatedWorld:
         settings: Mapping[str, str] | None = None,
     ) -> Kafka:
         """Start a cluster, and create topics: `{"orders": 3}` has three partitions. `settings` are Kafka's broker configs."""
-        copies = str(min(3, brokers))
         defaults = {
             "group.initial.rebalance.delay.ms": "0",
             "offsets.topic.num.partitions": "1",
-            "default.replication.factor": copies,
-            "offsets.topic.replication.factor": copies,
+            **dict.fromkeys(REPLICATION_FACTORS, str(min(3, brokers))),
             "min.insync.replicas": str(min(2, brokers)),
             "replica.fetch.wait.max.ms": "2000",  # followers without new records send fewer requests
         }

@@ -8,11 +8,19 @@ change, so reading a config is one dictionary lookup.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 from tautolog.core.configs import definitions
 from tautolog.core.configs.definitions import BadValue, Source
 from tautolog.core.errors import InvariantBroken
+
+REPLICATION_FACTORS: Final = (
+    "default.replication.factor",
+    "offsets.topic.replication.factor",
+    "share.coordinator.state.topic.replication.factor",
+    "transaction.state.log.replication.factor",
+)
+"""These configs must not be larger than the number of brokers. Otherwise their topics cannot be created."""
 
 
 class BrokerConfig:
