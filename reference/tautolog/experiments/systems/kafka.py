@@ -61,7 +61,13 @@ class KafkaClient(Client):
     """Kafka's protocol with `acks=all`. `together` messages are one batch and one request."""
 
     def _ask(self, api: tuple[int, int], message: Message) -> Any:
+        self._send_request(api, message)
+        return self._answer(api)
+
+    def _send_request(self, api: tuple[int, int], message: Message) -> None:
         self._socket.sendall(_request(api, message))
+
+    def _answer(self, api: tuple[int, int]) -> Any:
         return decode_response(*api, self._exactly(int.from_bytes(self._exactly(4), "big")))[1]
 
     def _create(self) -> None:
@@ -234,7 +240,12 @@ class ApacheKafka(KafkaSystem):
         """The command line of one of Apache Kafka's programs."""
         options = [f"-Xms{heap}", f"-Xmx{heap}", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-Djava.awt.headless=true"]
         options.append(f"-Dlog4j2.configurationFile={self._logging}")
-        return [self.program, *options, "-cp", f"{_jars()[0].parent}/*", main, *arguments]
+        return [self.program, *options, "-cp", class_path(), main, *arguments]
+
+
+def class_path() -> str:
+    """The jars of Apache Kafka and its clients, for `java -cp`."""
+    return f"{_jars()[0].parent}/*"
 
 
 def _jars() -> list[Path]:
