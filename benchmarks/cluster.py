@@ -24,7 +24,7 @@ from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol, Self
 
-from benchmarks import librdkafka, raw
+from benchmarks import coordinators, librdkafka, raw
 from tautolog.campaign.demo.broker import Brokers
 from tautolog.experiments.systems import kafka
 from tautolog.experiments.systems.system import resident_mb
@@ -97,6 +97,8 @@ class Kafka:
 
     def __init__(self, folder: Path) -> None:
         settings = {"min.insync.replicas": "2", "offsets.topic.replication.factor": "3"}
+        for topic in ("transaction.state.log", "share.coordinator.state.topic"):
+            settings |= {f"{topic}.replication.factor": "3", f"{topic}.min.isr": "2"}
         self._nodes = kafka.cluster(folder, settings, heap="512m")
         self.addresses = [node.bootstrap for node in self._nodes]
 
@@ -193,6 +195,21 @@ def consuming(cluster: Cluster, topic: str) -> Iterator[None]:
             reader.join()
 
 
+def transactions(cluster: Cluster, seconds: float) -> tuple[float]:
+    topic, _ = new_topic(cluster, 3)
+    return (coordinators.transactions(",".join(cluster.addresses), topic, partitions=3, records=100, seconds=seconds),)
+
+
+def rebalance(cluster: Cluster, _: float) -> tuple[float]:
+    topic = new_topic(cluster, 100)[0]
+    return (1000 * coordinators.rebalance(",".join(cluster.addresses), topic, partitions=100, members=50),)
+
+
+def share_group(cluster: Cluster, seconds: float) -> tuple[float]:
+    topic, _ = new_topic(cluster)
+    return (coordinators.share(",".join(cluster.addresses), topic, count=int(50_000 * seconds)) / 1000,)
+
+
 class Sending:
     """Sends messages with acks=all and the defaults of librdkafka, in a thread, until the block ends.
 
@@ -281,6 +298,9 @@ ROWS = (
     Row({"one at a time, acks=all, p50, ms": "<= 1.3x", "the same, p99, ms": "<= 1.5x"}, latency()),
     Row({"with 300 partitions, p50, ms": "<= 1.3x", "with 300 partitions, p99, ms": "<= 1.5x"}, latency(300)),
     Row({"with a consumer, p50, ms": "<= 1.3x", "with a consumer, p99, ms": "<= 1.5x"}, latency(consumer=True)),
+    Row({"coordinator: transactions of 100 records, 1/s": ">= 1x"}, transactions),
+    Row({"coordinator: rebalance of 50 members (KIP-848), ms": "<= 1x"}, rebalance),
+    Row({"coordinator: share group, k records/s": ">= 1x"}, share_group),
     Row({"leader killed: longest time without acknowledgements, s": "<= 1"}, leader_dies),
     Row(
         {"rolling restart: failed messages": "0", "rolling restart: longest time without acknowledgements, s": ""},
