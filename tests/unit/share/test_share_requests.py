@@ -1,6 +1,7 @@
 """Share groups on one broker: locks, limits, failed writes, and a state that survives a restart."""
 
 import random
+from unittest.mock import Mock
 
 import pytest
 
@@ -17,6 +18,7 @@ from tautolog.core.messages.alter_client_quotas import (
 )
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
 from tautolog.core.node import Reply, Request
+from tautolog.core.records import batch
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.share.batches import Batch, RecordState, Stored, overlay
 from tautolog.core.share.in_flight import Answer
@@ -59,6 +61,24 @@ def test_record_is_available_again_when_its_lock_expires(shares):
     assert first.accept(1, 1) == ErrorCode.INVALID_RECORD_STATE
     assert first.accept(0, 0) == 0
     assert shares.stored() == (0, [(0, 0, 2, 1), (1, 2, 0, 1)])
+
+
+def test_one_fetch_stops_at_the_limit_of_records_in_flight():
+    world = WholeBroker(share_coordinator_state_topic_num_partitions=1, group_share_partition_max_record_locks=100)
+    shares = ShareWorld(world)
+    for _ in range(10):
+        shares.produce(*[b"job"] * 30)
+    assert len(ShareMember(shares, "m1").fetch(max_records=500)) == 120  # the last batch is not cut
+
+
+def test_fetch_does_not_parse_the_batches_behind_its_records(shares, monkeypatch):
+    for _ in range(100):
+        shares.produce(b"job")
+    member = ShareMember(shares, "m1")
+    parse = Mock(wraps=batch.parse)
+    monkeypatch.setattr(batch, "parse", parse)
+    assert len(member.fetch(max_records=5)) == 5
+    assert parse.call_count < 20
 
 
 def test_rejected_record_is_never_delivered_again(shares):

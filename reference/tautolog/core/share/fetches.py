@@ -6,6 +6,7 @@ available because a producer wrote them, or because another member released them
 
 from __future__ import annotations
 
+from itertools import takewhile
 from typing import Final
 
 import attrs
@@ -205,7 +206,7 @@ class ShareFetches:
                 wanted = in_flight.Request(
                     fetch.session.member_id, left, body.batch_size, strict=body.share_acquire_mode == STRICT
                 )
-                log = _log_batches(data.records, data.aborted_transactions)
+                log = _log_batches(data.records, data.aborted_transactions, state.end_offset, left)
                 acquired = state.acquire(wanted, log, self._runtime.now.monotonic_ms)
                 if acquired:
                     records = _part(data.records, acquired[0].first_offset, acquired[-1].last_offset)
@@ -285,8 +286,13 @@ def _read(shared: SharePartition, fetch: ShareFetch, max_bytes: int) -> Partitio
     return partition.fetch(wanted, min(max_bytes, READ_BYTES), at_least_one=True, committed=fetch.committed)
 
 
-def _log_batches(records: Buffer, aborted: list[AbortedTransaction] | None) -> list[in_flight.LogBatch]:
-    """The batches that were read, and whether their transactions were aborted."""
+def _log_batches(
+    records: Buffer, aborted: list[AbortedTransaction] | None, end_offset: int, wanted: int
+) -> list[in_flight.LogBatch]:
+    """The batches that were read, and whether their transactions were aborted.
+
+    The list ends when it has `wanted` records from `end_offset` on. A fetch cannot acquire more, and a read can have thousands of batches.
+    """
     begin = {one.first_offset: one.producer_id for one in aborted or ()}
     open_now: set[int] = set()
     found = []
@@ -297,12 +303,15 @@ def _log_batches(records: Buffer, aborted: list[AbortedTransaction] | None) -> l
         if skipped and batch.is_control:
             open_now.discard(batch.producer_id)  # the end of the aborted transaction
         found.append(in_flight.LogBatch(batch.base_offset, batch.last_offset, skipped and not batch.is_control))
+        if batch.base_offset >= end_offset and not skipped:
+            wanted -= batch.last_offset - batch.base_offset + 1
+            if wanted <= 0:
+                break
     return found
 
 
 def _part(records: Buffer, first_offset: int, last_offset: int) -> Buffer:
     """The batches that have these records."""
-    found = [
-        batch for batch in batches(records) if first_offset <= batch.last_offset and batch.base_offset <= last_offset
-    ]
+    begun = takewhile(lambda batch: batch.base_offset <= last_offset, batches(records))
+    found = [batch for batch in begun if first_offset <= batch.last_offset]
     return memoryview(records)[found[0].position : found[-1].position + found[-1].size] if found else b""

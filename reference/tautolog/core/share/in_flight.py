@@ -240,8 +240,8 @@ class InFlight:
         if size >= request.records or self.end_offset - self.start_offset >= self.limits.records:
             return False
         first = self.end_offset
-        enough = first + min(request.batch_size, request.records - size)
-        new = [batch for batch in log if batch.last_offset >= first]
+        enough = min(first + min(request.batch_size, request.records - size), self.start_offset + self.limits.records)
+        new = log[bisect_left(log, first, key=attrgetter("last_offset")) :]
         if not new:
             return False
         for batch in new:
