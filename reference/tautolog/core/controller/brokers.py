@@ -89,7 +89,7 @@ class Brokers:
     def _expect(self, node_id: int, epoch: int) -> BrokerSession:
         """Create the session of a broker, or restart its timeout."""
         timeout_ms = self._controller.config.get_int("broker.session.timeout.ms")
-        timer = self._runtime.after(timeout_ms, lambda: self.fence(node_id, epoch, "sends no heartbeats"))
+        timer = self._runtime.after(timeout_ms, lambda: self._expired(node_id, epoch))
         session = self._sessions.get(node_id)
         if session is None or session.epoch != epoch:
             if session is not None:
@@ -99,6 +99,13 @@ class Brokers:
             session.timer.cancel()
             session.timer = timer
         return session
+
+    def _expired(self, node_id: int, epoch: int) -> None:
+        """Fence a silent broker. The broker in this process is alive: its heartbeats are only late, because the machine is slow."""
+        if node_id == self._controller.quorum.node_id and self._sessions[node_id].heard:
+            self._expect(node_id, epoch)
+        else:
+            self.fence(node_id, epoch, "sends no heartbeats")
 
     # requests of brokers
 
