@@ -27,6 +27,15 @@ class Other(NamedTuple):
 
 
 DIFFERENCES: list[Difference] = [
+    *(
+        Difference("permissions_of_nobody", path, f"In a refusal, this unused field is {ours}. Kafka sends {theirs}.")
+        for path, ours, theirs in (
+            ("/*/join_group */protocol_name", "empty", "null"),
+            ("/*/describe_client_quotas */entries", "empty", "null"),
+            ("/*/describe_transactions */producer_epoch", "-1", "0"),
+            ("/*/read_share_group_state*/start_offset", "-1", "0"),
+        )
+    ),
     Difference(
         "produce_damaged_batches",
         "/8/answer/responses/0/partition_responses/0/error_message",

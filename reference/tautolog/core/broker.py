@@ -26,6 +26,13 @@ class Broker(Services):
     def __init__(self, storage: Storage, chance: Chance, **options: Any) -> None:
         super().__init__(storage, chance, local=self._serve_itself, **options)
         self._handlers = api.for_clients()
+        self._node_handlers = api.for_nodes
+        if self.config.get_str("authorizer.class.name"):
+            from tautolog.core.permissions.guard import guarded  # noqa: PLC0415  # most brokers start without it
+
+            self._handlers = guarded(self, self._handlers)
+            for_nodes = guarded(self, api.for_nodes())
+            self._node_handlers = lambda: for_nodes
 
     def start(self, now: Instant) -> None:
         """Start with the data on the disk and join the cluster.
@@ -65,7 +72,7 @@ class Broker(Services):
             if self.quorum.leader is None and (refusal := api.refused(message.key)) is not None:
                 self.reply(message.token, refusal)
                 return None
-            handle = api.for_nodes().get(place)
+            handle = self._node_handlers().get(place)
         elif place in api.for_controller():
             self.forward(sender, message, message.body)
             return None
@@ -83,7 +90,7 @@ class Broker(Services):
         sender = ITSELF
         if client is not None and client is not ITSELF:
             sender = Peer(ITSELF.connection, client.host, CONTROLLERS, client.principal, ITSELF)
-        answer = api.for_nodes()[key, version](self, sender, Request(key, version, None, body, token))
+        answer = self._node_handlers()[key, version](self, sender, Request(key, version, None, body, token))
         if answer is not None:
             self.reply(token, answer)
 

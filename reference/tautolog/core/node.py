@@ -14,6 +14,7 @@ A node sends a request to another node with a `Call`. It gets exactly one outcom
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import Enum, IntEnum
 from typing import Any, Final, Protocol, TypeAlias
 
@@ -34,6 +35,9 @@ ANONYMOUS: Final = "User:ANONYMOUS"
 
 Token: TypeAlias = Any
 """The caller passes a token with each request and gets it back with the answer. The core does not use it."""
+
+MayUse: TypeAlias = Callable[[str], bool]
+"""Whether the sender of a request has the permission that this request needs for a topic."""
 
 
 class Durable(IntEnum):
@@ -69,9 +73,13 @@ ITSELF: Final = Peer(-1, "", CONTROLLERS)
 
 
 class Request:
-    """One decoded request. It is a plain class with slots, because there are thousands in each second."""
+    """One decoded request. It is a plain class with slots, because there are thousands in each second.
 
-    __slots__ = ("body", "client_id", "key", "token", "version")
+    Some handlers find topics that the request does not name, for example in a fetch session. They must ask `may_use` for each of these
+    topics. It is None if the client needs no permission (see `tautolog.core.permissions`).
+    """
+
+    __slots__ = ("body", "client_id", "key", "may_use", "token", "version")
 
     def __init__(self, key: int, version: int, client_id: str | None, body: Message, token: Token) -> None:
         self.key = key
@@ -79,6 +87,7 @@ class Request:
         self.client_id = client_id
         self.body = body
         self.token = token
+        self.may_use: MayUse | None = None
 
 
 class Reply:

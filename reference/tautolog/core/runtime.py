@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from tautolog.core.configs.loggers import Loggers
 from tautolog.core.errors import ErrorCode
@@ -34,6 +34,13 @@ class LocalToken:
         self.version = version
         self.then = then
         self.after = after
+
+
+class EditingToken(NamedTuple):
+    """Wraps the token of a request. `edit` changes the answer before it is sent."""
+
+    token: Token
+    edit: Callable[[Message], None]
 
 
 class Runtime:
@@ -69,6 +76,10 @@ class Runtime:
 
     def reply(self, token: Token, message: Message | ErrorCode | None, after: Durable = Durable.DATA) -> None:
         """Answer a request that is still open. None ends the request without an answer (`acks=0`)."""
+        if type(token) is EditingToken:
+            if isinstance(message, Message):
+                token.edit(message)
+            token = token.token
         if type(token) is LocalToken:
             assert message is not None
             self.outbox.append(Synced(partial(token.then, Answer(token.version, message)), token.after, forced=False))

@@ -188,6 +188,7 @@ class Services(Runtime):
     def lead(self, epoch: int) -> None:
         """Become the active controller."""
         self.report("info", f"this node is the active controller, in epoch {epoch}")
+        self.metadata.loaded = True
         self.controller.lead()
         self.brokers.lead()
         self.partitions.lead()

@@ -4,6 +4,8 @@ A handler returns the answer, or None if it sends the answer later with `broker.
 `CLIENTS`. Only the active controller answers those in `CONTROLLER`, and other brokers forward them. All others are for other nodes
 only. `REFUSED` has advertised versions that close the connection (Produce 0-2: an old librdkafka looks for them, but never uses
 them). The answer to ApiVersions is generated from these modules, so it has only supported versions.
+
+Each API for clients needs a rule in `tautolog.core.permissions.rules`.
 """
 
 from __future__ import annotations
@@ -62,6 +64,7 @@ CLIENTS = (
     "incremental_alter_configs",
     "offset_delete",
     "describe_cluster",
+    "describe_acls",
     "describe_client_quotas",
     "describe_producers",
     "consumer_group_heartbeat",
@@ -84,6 +87,8 @@ CLIENTS = (
 CONTROLLER = (
     "create_topics",
     "delete_topics",
+    "create_acls",
+    "delete_acls",
     "alter_configs",
     "create_partitions",
     "alter_client_quotas",

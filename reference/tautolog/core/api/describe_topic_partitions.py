@@ -41,7 +41,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> DescribeTopicParti
     limit = broker.config.get_int("max.request.partition.size.limit")
     room = max(1, min(body.response_partition_limit, limit))
     topics: list[DescribeTopicPartitionsResponseTopic] = []
-    for name in wanted:
+    for name in wanted if request.may_use is None else filter(request.may_use, wanted):
         first = _first(cursor, name)
         if room == 0:
             return DescribeTopicPartitionsResponse(0, topics, DescribeTopicPartitionsResponseCursor(name, first))

@@ -37,7 +37,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> FindCoordinatorRes
     def found(_: object = None) -> FindCoordinatorResponse:
         return _answer(request.version, [_coordinator(broker, peer, request.version, topic, key) for key in keys])
 
-    if topic in broker.image.topics:
+    if topic in broker.image.topics or not keys:
         return found()
     broker.topic_creation.create([topic], lambda _: broker.reply(request.token, found()))
     return None

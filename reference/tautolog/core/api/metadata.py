@@ -112,6 +112,11 @@ def _answer(broker: Services, peer: Peer, request: Request) -> MetadataResponse 
         cluster_authorized_operations=CLUSTER_OPERATIONS if wants_cluster else NOT_ASKED,
     )
     missing = {topic.name or "": topic for topic in topics if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}
+    if allowed and request.may_use is not None:
+        for name in [name for name in missing if not request.may_use(name)]:
+            forbidden = missing.pop(name)
+            forbidden.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            forbidden.topic_authorized_operations = NOT_ASKED
     if not allowed or not missing:
         return answer
 

@@ -57,6 +57,8 @@ _REPLICA = r"\d+:\d+"
 _DURATION = r"(?i)P(?=.)(?:-?\d+D)?(?:T(?=.)(?:-?\d+H)?(?:-?\d+M)?(?:-?\d+(?:\.\d{1,9})?S)?)?"
 _JAVA_SPACE = "".join(map(chr, range(33)))
 
+STANDARD_AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+
 Value = bool | int | float | str | list[str]
 """A converted value."""
 
@@ -194,6 +196,16 @@ def _gzip_level(definition: Definition, value: Value) -> None:
         raise BadValue(definition, value, "Value must be between 1 and 9 or equal to -1")
 
 
+def _authorizer(definition: Definition, value: Value) -> None:
+    if value not in ("", STANDARD_AUTHORIZER):
+        raise BadValue(definition, value, f"Tautolog supports only {STANDARD_AUTHORIZER}")
+
+
+def _principals(definition: Definition, value: Value) -> None:
+    if not all(":" in item and ",User:" not in item for item in str(value).split(";") if item.strip()):
+        raise BadValue(definition, value, "Write principals with semicolons between them: User:alice;User:bob")
+
+
 def _non_empty(definition: Definition, value: Value) -> None:
     if value == "":
         raise BadValue(definition, "", "String must be non-empty")
@@ -223,6 +235,8 @@ def _anything(definition: Definition, value: Value) -> None:
 
 _RULES: dict[str, Callable[[Definition, Value], None]] = {
     "gzip-level": _gzip_level,
+    "authorizer": _authorizer,
+    "principals": _principals,
     "non-empty": _non_empty,
     "non-null": _anything,
     "replicas": _replicas,

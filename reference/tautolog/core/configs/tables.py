@@ -60,7 +60,9 @@ request.timeout.ms|int|30000||high
 socket.connection.setup.timeout.ms|long|10000||medium
 socket.connection.setup.timeout.max.ms|long|30000||medium
 config.providers|list|||low|cluster
-authorizer.class.name|string||non-null|low
+authorizer.class.name|string||authorizer|low
+super.users|string||principals|low|static|internal
+allow.everyone.if.no.acl.found|boolean|false||low|static|internal
 early.start.listeners|list|~||high
 broker.rack|string|~||medium
 controlled.shutdown.enable|boolean|true||medium

@@ -23,6 +23,7 @@ from tautolog.core.groups.consumer_member import NOTHING, Assignment, MemberStat
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.group import CONSUMER
 from tautolog.core.messages._base import Buffer
+from tautolog.core.node import MayUse
 from tautolog.core.protections import Protection
 from tautolog.core.records.record import Pair
 
@@ -30,7 +31,7 @@ from tautolog.core.records.record import Pair
 class ConsumerGroup(EpochGroup):
     """One group. `without` are the protections that a simulation has switched off."""
 
-    __slots__ = ("in_use", "matches", "static")
+    __slots__ = ("in_use", "matches", "may_use", "static")
 
     type: ClassVar = CONSUMER
     records: ClassVar = consumer_records
@@ -39,6 +40,8 @@ class ConsumerGroup(EpochGroup):
         super().__init__(group_id, without)
         self.matches: dict[str, tuple[str, ...]] = {}
         """The topics of each regular expression."""
+        self.may_use: dict[str, MayUse | None] = {}
+        """For each regular expression, the permissions of the last member with it. They are not stored."""
         self.static: dict[str, str] = {}
         """Instance id to member id."""
         self.in_use: dict[Place, str] = {}

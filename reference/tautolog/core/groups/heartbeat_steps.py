@@ -153,7 +153,7 @@ class HeartbeatSteps(ABC, Generic[G]):
 
     def changed(self, changes: Changes) -> None:
         """Called after each change of the metadata. The next heartbeat of each group compares its topics."""
-        if changes.partitions or changes.deleted:
+        if changes.partitions or changes.deleted or changes.acls:
             self._checked.clear()
 
     def loaded(self, group: G) -> None:

@@ -40,7 +40,7 @@ from tautolog.core.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatResponse,
 )
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Peer, Request
+from tautolog.core.node import MayUse, Peer, Request
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.runtime import Runtime
 
@@ -67,6 +67,7 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
     ) -> None:
         super().__init__(runtime, metadata, config, groups, journal)
         self._rebalances = rebalances
+        self._checks_permissions = bool(config.get_str("authorizer.class.name"))
         self.steps = Sessions(runtime, self._expired)
         """The time in which classic members must send their next JoinGroup or SyncGroup."""
 
@@ -79,7 +80,7 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
             self._check_request(body, request.version)
             if body.member_epoch < 0:
                 return self._leave(body)
-            return self._beat(body, peer.host, request.client_id or "")
+            return self._beat(body, peer.host, request.client_id or "", request.may_use)
         except Refused as refused:
             return ConsumerGroupHeartbeatResponse(error_code=refused.error, error_message=refused.text)
 
@@ -118,7 +119,7 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
         self._check_coordinator(body.group_id)
 
     def _beat(
-        self, body: ConsumerGroupHeartbeatRequest, client_host: str, client_id: str
+        self, body: ConsumerGroupHeartbeatRequest, client_host: str, client_id: str, may_use: MayUse | None
     ) -> ConsumerGroupHeartbeatResponse:
         joins = body.member_epoch == JOINING
         group = self._group(body.group_id, joins=joins)
@@ -127,6 +128,10 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
         try:
             self._find_member(group, member_id, body, owned)
             member = _subscription(group.members.get(member_id, Subscription()), body, client_host, client_id)
+            if member.pattern and self._checks_permissions:
+                if member.pattern not in group.may_use:
+                    self._checked.discard(group.group_id)
+                group.may_use[member.pattern] = may_use
             before, current = self.advance(group, member_id, member, owned)
         except Refused:
             self._undo(group)
@@ -225,14 +230,20 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
     def check_topics(self, group: ConsumerGroup, *, changed: bool) -> None:
         """See `HeartbeatSteps.check_topics`. Also find the topics that match regular expressions."""
         if changed or group.group_id not in self._checked:
-            topics = self._metadata.image.topics
             wanted = {member.pattern for member in group.members.values()} - {""}
+            group.may_use = {pattern: may_use for pattern, may_use in group.may_use.items() if pattern in wanted}
             # without the library, the group keeps the topics that another broker has found
             for pattern in sorted(wanted | group.matches.keys()) if patterns.AVAILABLE else ():
-                matches = patterns.matching(pattern, topics) if pattern in wanted else None
+                matches = self._matching(group, pattern) if pattern in wanted else None
                 if matches != group.matches.get(pattern):
                     group.set_matches(pattern, matches, self._runtime.now.wall_ms)
         super().check_topics(group, changed=changed)
+
+    def _matching(self, group: ConsumerGroup, pattern: str) -> tuple[str, ...] | None:
+        """Return the matching topics that the last member with this expression may see."""
+        if self._checks_permissions and pattern not in group.may_use:
+            return group.matches.get(pattern)  # the group has moved to this broker, and no such member has come yet
+        return tuple(filter(group.may_use.get(pattern), patterns.matching(pattern, self._metadata.image.topics)))
 
     # -- step 2: the target assignment
 

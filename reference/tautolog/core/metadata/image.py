@@ -1,6 +1,6 @@
 """The state of the cluster, built from the records of the metadata log.
 
-Brokers, topics, partitions, configs, quotas, producer ids.
+Brokers, topics, partitions, configs, ACLs, quotas, producer ids.
 
 Only `apply` changes the image, one record at a time. So a restart, a snapshot and each other node get the same
 image. The image does not check requests. If a record does not fit the image, Tautolog has a bug.
@@ -14,9 +14,11 @@ import attrs
 
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.errors import InvariantBroken
+from tautolog.core.metadata.acls import Acl, Acls
 from tautolog.core.metadata.names import INTERNAL, collision_key
 from tautolog.core.metadata.records import (
     SAME_LEADER,
+    AccessControlEntryRecord,
     BrokerRegistrationChangeRecord,
     ClientQuotaRecord,
     ConfigRecord,
@@ -28,6 +30,7 @@ from tautolog.core.metadata.records import (
     ProducerIdsRecord,
     QuotaPart,
     RegisterBrokerRecord,
+    RemoveAccessControlEntryRecord,
     RemoveTopicRecord,
     RemoveUserScramCredentialRecord,
     SupportedFeature,
@@ -117,6 +120,7 @@ class Image:
         self.features: dict[str, int] = {}
         self.users: dict[str, dict[int, UserScramCredentialRecord]] = {}
         """The SCRAM credentials of each user, by mechanism."""
+        self.acls = Acls()
         self.next_producer_id = 0
         """The first producer id that was not given to a broker yet."""
         self.partition_count = 0
@@ -140,6 +144,10 @@ class Image:
                 self._change_broker(record)
             case UnregisterBrokerRecord():
                 self.brokers.pop(record.broker_id, None)
+            case AccessControlEntryRecord():
+                self.acls.add(record.acl_id, Acl(*record[1:]))
+            case RemoveAccessControlEntryRecord():
+                self.acls.remove(record.acl_id)
             case FeatureLevelRecord(feature_level=0):
                 self.features.pop(record.name, None)
             case UserScramCredentialRecord():
@@ -183,6 +191,7 @@ class Image:
                 partition_record(index, topic.topic_id, partition) for index, partition in enumerate(topic.partitions)
             )
         records += (credential for user in self.users.values() for credential in user.values())
+        records += (AccessControlEntryRecord(acl_id, *acl) for acl_id, acl in self.acls.by_id.items())
         if self.next_producer_id:
             records.append(ProducerIdsRecord(-1, -1, self.next_producer_id))
         return records

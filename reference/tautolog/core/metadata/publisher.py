@@ -15,12 +15,14 @@ import attrs
 
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.records import (
+    AccessControlEntryRecord,
     BrokerRegistrationChangeRecord,
     ConfigRecord,
     MetadataRecord,
     PartitionChangeRecord,
     PartitionRecord,
     RegisterBrokerRecord,
+    RemoveAccessControlEntryRecord,
     RemoveTopicRecord,
     UnregisterBrokerRecord,
     decode,
@@ -41,6 +43,7 @@ class Changes:
     configs: dict[tuple[int, str], None] = attrs.field(factory=dict)
     """Type and name of each resource whose configurations changed."""
     brokers: dict[int, None] = attrs.field(factory=dict)
+    acls: bool = False
 
     def note(self, record: MetadataRecord, image: Image) -> None:
         """Save what a record will change in `image`."""
@@ -49,6 +52,8 @@ class Changes:
                 self.partitions[record.topic_id, record.partition_id] = None
             case ConfigRecord():
                 self.configs[record.resource_type, record.resource_name] = None
+            case AccessControlEntryRecord() | RemoveAccessControlEntryRecord():
+                self.acls = True
             case RemoveTopicRecord():
                 self.deleted.append(image.by_id[record.topic_id])
             case RegisterBrokerRecord() | UnregisterBrokerRecord() | BrokerRegistrationChangeRecord():
@@ -64,6 +69,8 @@ class Metadata:
     def __init__(self) -> None:
         self.image = Image()
         self.end_offset = 0
+        self.loaded = False
+        """Whether the image has been up to date once. Before that, it may lack ACLs."""
         self._subscribers: list[Subscriber] = []
         self._publishing = False
         self._waiting: list[tuple[int, int, Action]] = []
@@ -83,7 +90,7 @@ class Metadata:
 
     def publish(self) -> None:
         """Pass the whole image to the subscribers now, and then each later change. Call this when the image is up to date."""
-        self._publishing = True
+        self._publishing = self.loaded = True
         self._tell(_everything(self.image, []))
 
     def repeat(self, topic_id: bytes, index: int) -> None:
@@ -141,4 +148,5 @@ def _everything(image: Image, deleted: list[Topic]) -> Changes:
         {(topic.topic_id, index): None for topic in topics for index in range(len(topic.partitions))},
         dict.fromkeys(image.configs),
         dict.fromkeys(image.brokers),
+        acls=True,
     )

@@ -197,6 +197,25 @@ class ClientQuotaRecord(NamedTuple):
     remove: bool = False
 
 
+class AccessControlEntryRecord(NamedTuple):
+    """An ACL was created."""
+
+    acl_id: bytes
+    resource_type: int
+    resource_name: str
+    pattern_type: int
+    principal: str
+    host: str
+    operation: int
+    permission_type: int
+
+
+class RemoveAccessControlEntryRecord(NamedTuple):
+    """An ACL was deleted."""
+
+    acl_id: bytes
+
+
 MetadataRecord: TypeAlias = (
     RegisterBrokerRecord
     | UnregisterBrokerRecord
@@ -205,6 +224,8 @@ MetadataRecord: TypeAlias = (
     | PartitionRecord
     | PartitionChangeRecord
     | ConfigRecord
+    | AccessControlEntryRecord
+    | RemoveAccessControlEntryRecord
     | RemoveTopicRecord
     | UserScramCredentialRecord
     | RemoveUserScramCredentialRecord
@@ -333,6 +354,24 @@ _LAYOUTS: Final[dict[type, tuple[int, int, Layout[Any]]]] = {
             {0: ("fenced", INT8), 1: ("in_controlled_shutdown", INT8)},
         ),
     ),
+    AccessControlEntryRecord: (
+        18,
+        0,
+        Layout(
+            AccessControlEntryRecord,
+            {
+                "acl_id": UUID,
+                "resource_type": INT8,
+                "resource_name": STRING,
+                "pattern_type": INT8,
+                "principal": STRING,
+                "host": STRING,
+                "operation": INT8,
+                "permission_type": INT8,
+            },
+        ),
+    ),
+    RemoveAccessControlEntryRecord: (19, 0, Layout(RemoveAccessControlEntryRecord, {"acl_id": UUID})),
 }
 _BY_TYPE: Final = {(kind, version): layout for kind, version, layout in _LAYOUTS.values()}
 

@@ -44,6 +44,7 @@ class Fetch:
         "erroneous",
         "found",
         "max_bytes",
+        "may_use",
         "peer",
         "rack",
         "replica_id",
@@ -58,6 +59,7 @@ class Fetch:
     ) -> None:
         self.peer = peer
         self.client_id = request.client_id
+        self.may_use = request.may_use
         self.asked = asked
         self.rack = ""
         self.version = request.version
@@ -120,12 +122,15 @@ class Fetches:
         return None
 
     def _finish(self, fetch: Fetch, _: int, token: Token) -> None:
-        """Answer a fetch that waited."""
+        """Answer a fetch that waited. The client may have lost a permission in this time."""
+        if fetch.may_use is not None:
+            fetch.wanted, fetch.erroneous = [], []
+            self._resolve(fetch)
         self._read(fetch)
         self._runtime.reply(token, self._answer(fetch))
 
     def _resolve(self, fetch: Fetch) -> None:
-        """Separate known partitions from unknown ones, and find the topics of topic ids."""
+        """Separate known partitions from unknown and forbidden ones, and find the topics of topic ids."""
         partitions = self._replicas.partitions
         by_id = self._metadata.image.by_id
         for wanted in fetch.asked.wanted.values():
@@ -135,7 +140,9 @@ class Fetches:
                     fetch.erroneous.append((wanted, _unknown(wanted.index, ErrorCode.UNKNOWN_TOPIC_ID)))
                     continue
                 wanted.topic = topic.name
-            if (wanted.topic, wanted.index) in partitions:
+            if fetch.may_use is not None and not fetch.may_use(wanted.topic):
+                fetch.erroneous.append((wanted, _unknown(wanted.index, ErrorCode.TOPIC_AUTHORIZATION_FAILED)))
+            elif (wanted.topic, wanted.index) in partitions:
                 fetch.wanted.append(wanted)
             else:
                 missing = self._replicas.missing(wanted.topic, wanted.index)

@@ -34,11 +34,17 @@ _TEXTS: Final = {
 
 
 def acknowledge(
-    leader: ShareLeader, session: ShareSession, topics: Sequence[Any], *, renews: bool, then: Callable[[Results], None]
+    leader: ShareLeader,
+    session: ShareSession,
+    topics: Sequence[Any],
+    *,
+    renews: bool,
+    forbidden: Callable[[bytes], bool],
+    then: Callable[[Results], None],
 ) -> None:
     """Take the acknowledgements of a member. `topics` are those of the request. `then` gets the results when all are stored.
 
-    Without `renews`, no lock can be renewed.
+    Without `renews`, no lock can be renewed. `forbidden` says whether the member may not read the topic with an id.
     """
     places = {
         (topic.topic_id, partition.partition_index): partition.acknowledgement_batches
@@ -59,6 +65,9 @@ def acknowledge(
         then(results)
         return
     for place, raw in places.items():
+        if forbidden(place[0]):
+            finish(place, Result(ErrorCode.TOPIC_AUTHORIZATION_FAILED))
+            continue
         key = Key(session.group_id, *place)
         batches = [Acknowledged(batch.first_offset, batch.last_offset, batch.acknowledge_types) for batch in raw]
         error = leader.check(key) or (ErrorCode.NONE if _valid(batches, renews=renews) else ErrorCode.INVALID_REQUEST)

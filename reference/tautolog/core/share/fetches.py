@@ -7,6 +7,8 @@ available because a producer wrote them, or because another member released them
 from __future__ import annotations
 
 from itertools import takewhile
+from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import attrs
@@ -19,7 +21,7 @@ from tautolog.core.messages import share_fetch as fetching
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.fetch import AbortedTransaction, FetchPartition, PartitionData
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Peer, Request, Token
+from tautolog.core.node import MayUse, Peer, Request, Token
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.partition.waiting import WaitingFetches
 from tautolog.core.quotas import CONSUMED, Quotas
@@ -48,6 +50,7 @@ class ShareFetch:
     results: Results
     deadline_ms: int
     committed: bool
+    forbidden: Callable[[bytes], bool]
     data: dict[Place, fetching.PartitionData] = attrs.field(factory=dict)
 
 
@@ -105,7 +108,12 @@ class ShareFetches:
             response.node_endpoints = [acknowledging.NodeEndpoint(*node) for node in self._nodes(leaders, listener)]
             self._runtime.reply(request.token, response)
 
-        acknowledge(self._leader, session, body.topics, renews=body.is_renew_ack, then=done)
+        forbidden = partial(self._forbidden, request.may_use)
+        acknowledge(self._leader, session, body.topics, renews=body.is_renew_ack, forbidden=forbidden, then=done)
+
+    def _forbidden(self, may_use: MayUse | None, topic_id: bytes) -> bool:
+        topic = self._metadata.image.by_id.get(topic_id)
+        return may_use is not None and topic is not None and not may_use(topic.name)
 
     def _session(
         self, body: fetching.ShareFetchRequest | acknowledging.ShareAcknowledgeRequest, connection: int
@@ -139,11 +147,12 @@ class ShareFetches:
         for topic in body.forgotten_topics_data:
             for index in topic.partitions:
                 session.wanted.pop((topic.topic_id, index), None)
+        forbidden = partial(self._forbidden, request.may_use)
 
         def taken(results: Results) -> None:
             deadline_ms = self._runtime.now.monotonic_ms + body.max_wait_ms
             committed = self._leader.setting(session.group_id, "share.isolation.level") == "read_committed"
-            fetch = ShareFetch(session, body, peer, request.client_id, results, deadline_ms, committed)
+            fetch = ShareFetch(session, body, peer, request.client_id, results, deadline_ms, committed, forbidden)
             if final:
                 self._end(session)
             if final or body.is_renew_ack:
@@ -151,7 +160,7 @@ class ShareFetches:
             else:
                 self._finish(fetch, peer.connection, request.token)
 
-        acknowledge(self._leader, session, body.topics, renews=body.is_renew_ack, then=taken)
+        acknowledge(self._leader, session, body.topics, renews=body.is_renew_ack, forbidden=forbidden, then=taken)
 
     def _finish(self, fetch: ShareFetch, connection: int, token: Token) -> None:
         """Acquire records and answer, or wait until there are some."""
@@ -162,6 +171,9 @@ class ShareFetches:
         found: list[SharePartition] = []
         fetch.data.clear()
         for place in session.wanted:
+            if fetch.forbidden(place[0]):
+                fetch.data[place] = fetching.PartitionData(place[1], ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+                continue
             shared = self._leader.find(Key(session.group_id, *place))
             if isinstance(shared, SharePartition):
                 found.append(shared)

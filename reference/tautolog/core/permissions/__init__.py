@@ -1,0 +1,4 @@
+"""Checks the permissions of each request before its handler runs. Start to read in `rules`.
+
+A broker without `authorizer.class.name` does not import this package.
+"""

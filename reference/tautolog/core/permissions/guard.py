@@ -1,0 +1,72 @@
+"""Puts the check of permissions in front of each handler.
+
+Only super users may use an API that has no rule. For other clients the connection is closed.
+
+The listener for nodes needs ClusterAction on the cluster, and closes the connections of other peers. A node needs no other permission
+for its own requests, because it could forward them in the name of any client. A forwarded request needs the permissions of its client.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from tautolog.core import api
+from tautolog.core.errors import ProtocolError
+from tautolog.core.messages._base import Message
+from tautolog.core.messages.produce import ProduceRequest
+from tautolog.core.metadata.acls import (
+    Operation,
+    ResourceType,
+)
+from tautolog.core.node import CONTROLLERS, Peer, Request
+from tautolog.core.permissions.authorizer import Authorizer
+from tautolog.core.permissions.check import Check, Denied
+from tautolog.core.permissions.rules import OPEN, RULES
+from tautolog.core.runtime import EditingToken
+from tautolog.core.services import Services
+
+
+def guarded(broker: Services, table: api.Table) -> api.Table:
+    """Return handlers that check the permissions first."""
+    authorizer = Authorizer(broker.metadata, broker.config)
+    handlers = {**api.handlers(), **api.handlers(for_nodes=True)}
+    names = {key: handler.name.title().replace("_", "") for key, handler in handlers.items()}
+    return {
+        (key, version): handle if names[key] in OPEN else partial(_handle, authorizer, names[key], handle)
+        for (key, version), handle in table.items()
+    }
+
+
+def _handle(
+    authorizer: Authorizer, name: str, handle: api.Handle, broker: Services, peer: Peer, request: Request
+) -> Message | None:
+    if peer.listener == CONTROLLERS:
+        node = peer.forwarder or peer
+        if not authorizer.is_super_user(node) and Check(broker, authorizer, name, node, request).lacks(
+            Operation.CLUSTER_ACTION, ResourceType.CLUSTER
+        ):
+            raise ProtocolError(f"{node.principal!r} may not act as a node; super.users must name all nodes")
+        if node is peer:
+            return handle(broker, peer, request)
+    if authorizer.is_super_user(peer):
+        return handle(broker, peer, request)
+    check = Check(broker, authorizer, name, peer, request)
+    if name not in RULES:
+        check.audit(reason="no rule")
+        raise ProtocolError(f"only super users may send {name}")
+    answer: Message | None
+    try:
+        for step in RULES[name]:
+            step(check)
+    except Denied as denied:
+        answer = denied.answer
+    else:
+        if not check.edits:
+            return handle(broker, peer, check.request)
+        check.request.token = EditingToken(request.token, check.edit)
+        answer = handle(broker, peer, check.request)
+        if answer is not None:
+            check.edit(answer)
+    if isinstance(request.body, ProduceRequest) and not request.body.acks:
+        raise ProtocolError("records sent with acks=0 were refused")  # this client reads no answer
+    return answer
