@@ -104,6 +104,12 @@ OTHERS: dict[str, list[Other]] = {
         Other("A changed file with a certificate", "is used at once", "is used after a change of the config"),
         Other("Rare attributes in a subject", "have a name, such as `emailAddress=`", "have a number and a hex value"),
     ],
+    "Permissions and limits": [
+        Other("A permission ends while a fetch waits", "TOPIC_AUTHORIZATION_FAILED", "this fetch still gets records"),
+        Other("A peer without ClusterAction on the listener for nodes", "closes the connection", "checks each request"),
+        Other("A connection above `max.connections` or a creation rate", "is closed", "has to wait"),
+        Other("A host name in `max.connections.per.ip.overrides` or a quota", "is refused", "is resolved"),
+    ],
     "Consumer groups": [
         Other("The first FindCoordinator", "creates the offsets topic, then answers", "COORDINATOR_NOT_AVAILABLE once"),
         Other(

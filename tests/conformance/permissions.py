@@ -341,7 +341,7 @@ def permissions_hide_resources(talk):
     talk.ask(*talk.request("produce", about=["x.secret"], acks=0), "topic-write")
 
 
-def _join(talk, name, who, **values):
+def join(talk, name, who, **values):
     """Join a group, and return the topics of the first assignment."""
     body, version = talk.request(name, member_epoch=0, rebalance_timeout_ms=60_000, **values)
 
@@ -365,7 +365,7 @@ def permissions_of_members(talk):
     talk.change(creating("allow user-0 all group *", "allow user-0 read topic x.open"))
     talk.note(
         "matches",
-        _join(
+        join(
             talk,
             "consumer_group_heartbeat",
             "user-0",
@@ -376,7 +376,7 @@ def permissions_of_members(talk):
     )
     for kind in "consumer", "share":
         note(talk.request(f"{kind}_group_heartbeat", subscribed_topic_names=list(TOPICS)))
-        _join(talk, f"{kind}_group_heartbeat", "setup", group_id=kind, subscribed_topic_names=["x.secret"])
+        join(talk, f"{kind}_group_heartbeat", "setup", group_id=kind, subscribed_topic_names=["x.secret"])
         note(talk.request(f"{kind}_group_describe", group_ids=[kind, "regex"]))
     talk.ask(*talk.request("describe_share_group_offsets", group_id="share", topics=None), "user-0")
     note(talk.request("alter_share_group_offsets", group_id="empty"))

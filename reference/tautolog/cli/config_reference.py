@@ -120,6 +120,7 @@ def _values(definition: Definition) -> str:
         "some": "not empty",
         "non-empty": "not empty",
         "authorizer": f"`{definitions.STANDARD_AUTHORIZER}`, see [permissions](../how-to/permissions-and-quotas.md)",
+        "counts-by-address": "`address:count` each",
         "non-null": "",
         "gzip-level": "1..9, -1",
         "replicas": "`*`, or `partition:broker` each",

@@ -26,10 +26,19 @@ class JsonLines(logging.Formatter):
         return json.dumps(line | (record.args if isinstance(record.args, dict) else {}), default=str)
 
 
-def start(level: str, log_format: str, node_id: int | None = None) -> None:
+def start(level: str, log_format: str, node_id: int | None = None, audit_log: str | None = None) -> None:
     """Set up the log of this process. The nodes of a cluster may share a terminal, so their lines have the `node_id`."""
     node = "" if node_id is None else f"node {node_id}: "
     plain = logging.Formatter(f"%(asctime)s %(levelname)s {node}%(message)s")
     handler = logging.StreamHandler()
     handler.setFormatter(JsonLines(node_id) if log_format == "json" else plain)
     logging.basicConfig(level=level.upper(), handlers=[handler], force=True)  # a forked broker has inherited a handler
+    audit = logging.getLogger("tautolog.audit")
+    audit.setLevel(logging.INFO)
+    audit.propagate = audit_log is None
+    if audit_log is not None:
+        from logging.handlers import WatchedFileHandler
+
+        file = WatchedFileHandler(audit_log, encoding="utf-8")  # it opens the file again after a rotation
+        file.setFormatter(handler.formatter)
+        audit.handlers = [file]

@@ -27,6 +27,8 @@ COMMANDS = {
     "backup": ("backup", "Save the records and the configs of a topic in a file."),
     "restore": ("backup", "Create a topic from a backup."),
     "fsck": ("fsck", "Find damage in a data directory, and predict the losses of a start."),
+    "acl": ("acl", "Add, list and delete permissions."),
+    "quota": ("quota", "Set, list and delete the quotas of users, client ids and addresses."),
     "work": ("work", "Run a worker: handlers in a consumer group."),
     "dead-letters": ("dead_letters", "List, show and redrive messages that no handler could process."),
     "simulate": ("simulate", "Run the broker in a simulator that adds faults, and check the result."),

@@ -11,6 +11,7 @@ import logging
 import subprocess
 import sys
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Final
 
 import attrs
@@ -28,6 +29,9 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
     @click.option("--log-level", type=click.Choice(["error", "warning", "info"]), default="info", show_default=True)
     @click.option("--log-format", type=click.Choice(FORMATS), help="Plain lines, or JSON objects.  [default: plain]")
+    @click.option(
+        "--audit-log", metavar="FILE", help="Append refused logins and requests to this file, not to the log."
+    )
     @click.option("--slow-request-ms", type=click.IntRange(1), help="Log each request that takes at least this time.")
     @click.option(
         "--metrics",
@@ -61,6 +65,7 @@ class Observing:
 
     log_level: str
     log_format: str | None
+    audit_log: str | None
     slow_request_ms: int | None
     metrics: str | None
     console: str | None
@@ -71,12 +76,15 @@ class Observing:
     _metrics_of_brokers: list[str] = attrs.field(init=False, factory=list)
 
     def take(self, settings: dict[str, str], brokers: int) -> None:
-        """Take the configs `log.format`, `slow.request.ms` and `metrics` out of the settings. The options override them."""
+        """Take the configs `log.format`, `audit.log`, `slow.request.ms` and `metrics` out of the settings. The options override them."""
         log_format, slow = settings.pop("log.format", "plain"), settings.pop("slow.request.ms", "")
         if log_format not in FORMATS:
             raise Usage(f"log.format={log_format}: choose {', '.join(FORMATS)}")
         if slow and (not slow.isdecimal() or int(slow) == 0):
             raise Usage(f"slow.request.ms={slow}: write a number of milliseconds from 1 on")
+        audit_log = settings.pop("audit.log", None)
+        if audit_log := self.audit_log or audit_log:
+            self.audit_log = _writable(audit_log)
         self.log_format = self.log_format or log_format
         self.slow_request_ms = self.slow_request_ms or (int(slow) if slow else None)
         configured = settings.pop("metrics", None)
@@ -93,7 +101,7 @@ class Observing:
 
     def configs(self, brokers: int) -> tuple[dict[str, str], ...]:
         """The configs of each broker of a cluster."""
-        common = {"log.format": self.log_format, "slow.request.ms": self.slow_request_ms}
+        common = {"log.format": self.log_format, "audit.log": self.audit_log, "slow.request.ms": self.slow_request_ms}
         return tuple(
             {name: str(value) for name, value in (common | {"metrics": address}).items() if value}
             for address in self._metrics_of_brokers or [""] * brokers
@@ -110,7 +118,7 @@ class Observing:
         """Set up the log of this process."""
         from tautolog.cli import logs
 
-        logs.start(self.log_level, self.log_format or "plain", node_id)
+        logs.start(self.log_level, self.log_format or "plain", node_id, self.audit_log or None)
 
     def start_console(self, bootstrap: str) -> None:
         """Start the console in its own process, if it is wanted. It ends with its input, so it also ends after a kill -9."""
@@ -138,6 +146,16 @@ class Observing:
         if self._process is not None:
             with self._process:
                 self._process.kill()
+
+
+def _writable(name: str) -> str:
+    """Return the absolute path of the audit log. Fail if it cannot be written."""
+    path = Path(name).absolute()
+    try:
+        path.open("ab").close()
+    except OSError as error:
+        raise Usage(f"--audit-log {name}: {error.strerror}; choose a file that can be written") from None
+    return str(path)
 
 
 def _free(option: str, first: str, count: int) -> list[str]:

@@ -18,6 +18,7 @@ import time
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from importlib import import_module
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Final, TypeVar
 
@@ -194,6 +195,18 @@ class Cluster:
             raise Failed(f"{error.args[0] if error.args else error}: run pip install 'tautolog[codecs]'") from None
         except KafkaError as error:
             raise Failed(f"{self} cannot be used: {error}") from None
+
+    def ask(self, name: str, **fields: Any) -> Any:
+        """Send the request with this name to any broker. The admin client lacks some APIs, and drops the error messages of others."""
+        with self.admin() as admin:
+            request = getattr(import_module("kafka.protocol.admin"), f"{name}Request")(**fields)
+            return admin._manager.run(admin._manager.send, request)  # noqa: SLF001  # there is no public method for it
+
+    def check(self, what: str, *results: Any) -> None:
+        """Fail if one of these parts of an answer has an error."""
+        for result in results:
+            if result.error_code:
+                raise Failed(self.refusal(what, result.error_code, result.error_message))
 
     def refusal(self, what: str, code: int, message: str | None) -> str:
         """Return the message for an error code. `what` is the subject, such as "topic orders"."""

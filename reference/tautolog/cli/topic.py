@@ -52,6 +52,8 @@ def create(
     if as_json:
         identity = str(found["topic_id"]) if found.get("topic_id") else None
         printing.show_json({"topic": name, "id": identity, "partitions": number, "replication_factor": copies})
+    elif found["error_code"] == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+        click.echo(f"created topic {name}, but this user may not describe it")
     else:
         click.echo(f"created topic {name} with {printing.count(number, 'partition')}, replication factor {copies}")
 
@@ -239,6 +241,8 @@ def _wait(admin: KafkaAdminClient, name: str) -> None:
     """Wait until all brokers know the topic, so that the next command can write to it."""
     from kafka.errors import KafkaTimeoutError
 
+    if admin.describe_topics([name])[0]["error_code"] == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+        return
     try:
         admin.wait_for_topics([name], timeout_ms=5000)
     except KafkaTimeoutError:

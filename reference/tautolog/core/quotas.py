@@ -1,4 +1,4 @@
-"""Client quotas: they limit how many bytes clients write and read in a second (KIP-13).
+"""Client quotas: they limit the bytes, the request time and the new connections of clients in a second (KIP-13).
 
 A quota belongs to a user, to a client id, or to both, or it is the default for one of them. The most specific quota of a client counts.
 All clients that it names share it. If they exceed it, their connection is not served until their rate is right again. So their last
@@ -20,12 +20,10 @@ from tautolog.core.runtime import Runtime
 
 PRODUCED: Final = "producer_byte_rate"
 CONSUMED: Final = "consumer_byte_rate"
-KEYS: Final = (PRODUCED, CONSUMED)
-"""The quotas that Tautolog supports."""
+REQUESTS: Final = "request_percentage"
+CONNECTIONS: Final = "connection_creation_rate"
 
-USER, CLIENT_ID = "user", "client-id"
-ANONYMOUS: Final = "ANONYMOUS"
-"""The user of a client without a login."""
+USER, CLIENT_ID, IP = "user", "client-id", "ip"
 
 _Group: TypeAlias = tuple[str, str | None, str | None, float]
 """The clients that share a quota: its key, the user and the client id that they have in common, and its value.
@@ -52,40 +50,70 @@ class Quotas:
 
     def count(self, key: str, peer: Peer, client_id: str | None, size: int) -> int:
         """Count bytes of a client. Return how many milliseconds it has to wait, and mute its connection for this time."""
-        group = self._find(key, client_id) if self._metadata.image.quotas else None
+        group = self._find(key, peer, client_id) if self._metadata.image.quotas else None
         if group is None:
             return 0
-        limit = group[-1]
+        wait_ms = self._use(group, size * 1000 / group[-1], _LONGEST_MS)
+        if wait_ms:
+            self._runtime.outbox.append(Mute(peer, wait_ms))
+        return wait_ms
+
+    def count_time(self, peer: Peer, client_id: str | None, spent_ms: float) -> int:
+        """Count time that the server has measured for a client (KIP-124). Return how many milliseconds the client has to wait.
+
+        As in Kafka, one wait is not longer than one sample of the window.
+        """
+        group = self._find(REQUESTS, peer, client_id)
+        if group is None:
+            return 0
+        sample_ms = 1000 * self._config.get_int("quota.window.size.seconds")
+        return min(self._use(group, spent_ms * 100 / group[-1], self._burst_ms() + sample_ms), sample_ms)
+
+    def count_connection(self, source: str, rate: float) -> bool:
+        """Count a new connection of an address, a listener or the broker (KIP-612). Return False if there are too many in a second."""
+        if not rate:
+            return False
+        group = CONNECTIONS, source, None, rate
+        if self._use(group, 0, _LONGEST_MS):
+            return False
+        self._use(group, 1000 / rate, _LONGEST_MS)
+        return True
+
+    def connection_rate(self, address: str) -> float | None:
+        """Return how many connections this address may open in a second, or None if it has no quota."""
+        quotas = self._metadata.image.quotas
+        found = quotas.get((QuotaPart(IP, address),)) or quotas.get((QuotaPart(IP, None),), {})
+        return found.get(CONNECTIONS)
+
+    def most(self, peer: Peer, client_id: str | None) -> int | None:
+        """Return how many bytes one fetch of this client may return, or None if it has no quota."""
+        found = self._find(CONSUMED, peer, client_id) if self._metadata.image.quotas else None
+        return None if found is None else int(found[-1] * self._burst_ms() / 1000) or 1
+
+    def _use(self, group: _Group, used_ms: float, longest_ms: int) -> int:
+        """Use the quota of this much time. Return how many milliseconds of the future are used now, at most `longest_ms`."""
         now_ms = self._runtime.now.monotonic_ms
         idle_ms = now_ms - self._burst_ms()
-        used_until = max(self._used_until.get(group, idle_ms), idle_ms) + size * 1000 / limit
+        used_until = min(max(self._used_until.get(group, idle_ms), idle_ms) + used_ms, now_ms + longest_ms)
         self._used_until[group] = used_until
         if len(self._used_until) > self._sweep_at:
             self._used_until = {one: until for one, until in self._used_until.items() if until > idle_ms}
             self._sweep_at = 2 * len(self._used_until) + _MANY
-        wait_ms = min(math.ceil(used_until) - now_ms, _LONGEST_MS)
-        if wait_ms <= 0:
-            return 0
-        self._runtime.outbox.append(Mute(peer, wait_ms))
-        return wait_ms
-
-    def most(self, client_id: str | None) -> int | None:
-        """Return how many bytes one fetch of this client may return, or None if it has no quota."""
-        found = self._find(CONSUMED, client_id) if self._metadata.image.quotas else None
-        return None if found is None else int(found[-1] * self._burst_ms() / 1000) or 1
+        return max(0, math.ceil(used_until) - now_ms)
 
     def _burst_ms(self) -> int:
         """A client that was idle can use the quota of this time at once. As in Kafka, this is the window without one sample."""
         return 1000 * self._config.get_int("quota.window.size.seconds") * (self._config.get_int("quota.window.num") - 1)
 
-    def _find(self, key: str, client_id: str | None) -> _Group | None:
+    def _find(self, key: str, peer: Peer, client_id: str | None) -> _Group | None:
         """Return the clients that share the quota of this one."""
         quotas = self._metadata.image.quotas
-        for entity in _entities(ANONYMOUS, client_id or ""):
+        user = peer.principal.partition(":")[2]
+        for entity in _entities(user, client_id or ""):
             limit = quotas.get(entity, {}).get(key)
             if limit is not None:
                 kinds = {part.entity_type for part in entity}
-                return key, ANONYMOUS if USER in kinds else None, client_id if CLIENT_ID in kinds else None, limit
+                return key, user if USER in kinds else None, client_id if CLIENT_ID in kinds else None, limit
         return None
 
 

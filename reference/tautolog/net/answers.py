@@ -68,6 +68,18 @@ class UnknownVersion(OpenRequest):
         return super().encode(message)
 
 
+class Throttled(OpenRequest):
+    """A request of a client that has exceeded its quota of request time. The answer says how long the client still has to wait."""
+
+    __slots__ = ()
+
+    def encode(self, message: Any) -> list[Buffer]:
+        """Encode the answer with this time."""
+        if hasattr(message, "throttle_time_ms"):
+            message.throttle_time_ms = max(message.throttle_time_ms, self.connection.muted_ms)
+        return super().encode(message)
+
+
 class Answers:
     """The open requests of one connection, and the encoded answers that can be sent: `ready`, with `size` bytes in total."""
 

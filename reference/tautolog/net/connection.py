@@ -26,7 +26,7 @@ from tautolog.core.messages.api_versions import ApiVersionsRequest
 from tautolog.core.messages.fetch import FetchRequest
 from tautolog.core.node import Peer, Request
 from tautolog.core.ports import Instant
-from tautolog.net.answers import Answers, OpenRequest, UnknownVersion
+from tautolog.net.answers import Answers, OpenRequest, Throttled, UnknownVersion
 from tautolog.net.meter import Sample
 from tautolog.net.receiving import ReceiveBuffer
 from tautolog.wire.codec import decode_request
@@ -158,6 +158,11 @@ class Connection(asyncio.BufferedProtocol):
             until = max(until, self._muted.when())
             self._muted.cancel()
         self._muted = loop.call_at(until, self._unmute)
+
+    @property
+    def muted_ms(self) -> int:
+        """How long the connection stays muted."""
+        return 0 if self._muted is None else max(0, int(1000 * (self._muted.when() - self._listener.loop.time())))
 
     def _unmute(self) -> None:
         self._muted = None
@@ -302,12 +307,18 @@ class Connection(asyncio.BufferedProtocol):
 
     def _request(self, now: Instant, frame: memoryview) -> None:
         """Decode one frame and give it to the node."""
+        limits = self._listener.client_limits
+        began = limits.clock() if limits and limits.has_quotas() else None
         key, version, correlation_id, client_id, body = decode_request(frame)
+        kind = OpenRequest
+        if began is not None and limits and (wait_ms := limits.wait_ms(now, self.peer, client_id)):
+            kind = Throttled
+            self.mute(wait_ms)
         if body is None:
             version, body = 0, ApiVersionsRequest()
             request: OpenRequest = UnknownVersion(self, key, version, correlation_id)
         else:
-            request = OpenRequest(self, key, version, correlation_id)
+            request = kind(self, key, version, correlation_id)
             if key == FETCH and self._listener.small_fetches:
                 fetch = cast("FetchRequest", body)
                 fetch.max_bytes = min(fetch.max_bytes, SMALL_FETCH)
@@ -322,6 +333,8 @@ class Connection(asyncio.BufferedProtocol):
             driver.meter.receive(
                 now, self.peer, Request(key, version, client_id, body, request), len(frame), self._sample
             )
+        if began is not None and limits:
+            limits.count_time(self.peer, client_id, began)
 
     # answers
 

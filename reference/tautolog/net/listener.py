@@ -12,6 +12,8 @@ from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
 from tautolog.core.node import Peer
+from tautolog.core.security import audit
+from tautolog.net.client_limits import ClientLimits
 from tautolog.net.connection import LINGER_MS, Connection
 from tautolog.net.node import Driver
 from tautolog.net.receiving import SHARED_BYTES
@@ -32,6 +34,8 @@ class Limits(NamedTuple):
     socket_request_max_bytes: int = 104_857_600
     connections_max_idle_ms: int = 600_000
     max_connections: int = 2_147_483_647
+    of_clients: ClientLimits | None = None
+    """The limits that all listeners for clients share."""
 
 
 Accept = Callable[[Callable[[], Connection]], Awaitable[asyncio.AbstractServer]]
@@ -50,6 +54,7 @@ class Listener:
         self.loop = asyncio.get_running_loop()
         self.shared_buffer = memoryview(bytearray(SHARED_BYTES))
         self.frame_limit = limits.socket_request_max_bytes
+        self.client_limits = limits.of_clients
         self.small_fetches = False
         """Whether fetches must return less."""
         self.no_fetches = False
@@ -118,10 +123,15 @@ class Listener:
         if len(self._connections) > most:
             self.say("warning", f"{connection.name}: one connection too many ({most} are allowed); it is closed")
             connection.close()
+        elif self.client_limits is not None and (limit := self.client_limits.admit(self.now(), connection.peer)):
+            self.say(audit.AUDIT, audit.line("connection-refused", connection.peer, limit=limit))
+            connection.close()
 
     def disconnected(self, connection: Connection) -> None:
         """Remove a connection that has ended."""
         self._waiting.pop(connection, None)
+        if self.client_limits is not None:
+            self.client_limits.release(connection.peer)
         if self._connections.pop(connection.peer.connection, None) is not None:
             self.driver.disconnected(connection.peer)
         if not self._connections:

@@ -27,6 +27,7 @@ from tautolog.core.security.audit import AUDIT
 from tautolog.core.services import CLIENTS
 from tautolog.net.addresses import Address, join, write_listeners
 from tautolog.net.calls import Secured
+from tautolog.net.client_limits import ClientLimits
 from tautolog.net.clock import SystemChance, now
 from tautolog.net.directory import MARKER, Identity, Refused, claim, joined, kept_data, stopped_cleanly
 from tautolog.net.listener import Limits
@@ -157,7 +158,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
         } | options.settings
         broker = _broker(options, identity, storage, listeners, settings)
         listeners.security.attach(broker.config, lambda: broker.image.users)
-        limits = _limits(BrokerConfig(settings), descriptors - descriptors // 2 - 16)
+        limits = _limits(broker, descriptors - descriptors // 2 - 16)
 
         async def serve() -> BaseException | None:
             loop = asyncio.get_running_loop()
@@ -214,12 +215,13 @@ def _observe(options: Options, broker: Broker, server: Server, stack: contextlib
     _say("info", f"metrics at {web.url}/metrics")
 
 
-def _limits(config: BrokerConfig, most: int) -> Limits:
+def _limits(broker: Broker, most: int) -> Limits:
     """Return the limits for clients. `most` is the number of connections for which there are file descriptors."""
     return Limits(
-        config.get_int("socket.request.max.bytes"),
-        config.get_int("connections.max.idle.ms"),
-        min(config.get_int("max.connections"), most),
+        broker.config.get_int("socket.request.max.bytes"),
+        broker.config.get_int("connections.max.idle.ms"),
+        most,
+        ClientLimits(broker),
     )
 
 
@@ -273,7 +275,10 @@ def listen(host: str, port: int) -> socket.socket:
 
 def _say(level: str, text: str) -> None:
     if level == AUDIT:
-        _log.getChild(AUDIT).warning(text)
+        try:
+            _log.getChild(AUDIT).warning(text)
+        except OSError as error:  # the file cannot be opened again after a rotation
+            _log.error("the audit log cannot be written (%s): %s", error.strerror, text)
     else:
         _log.log(_LEVELS[level], text)
 

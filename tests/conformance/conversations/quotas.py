@@ -102,6 +102,25 @@ def quotas_refused(talk: Talk) -> None:
 
 
 @conversation
+def quotas_of_request_time_and_addresses(talk: Talk) -> None:
+    """Each kind of entity has its own quotas. Only a percentage can be a fraction."""
+    for entity in {"user": "anna"}, {"ip": "10.0.0.7"}, {"ip": "10.0.0.7", "user": "anna"}:
+        for key in "request_percentage", "connection_creation_rate":
+            for value in 200.0, 0.0, 0.5:
+                alter(talk, (entity, {key: value}), only_check=True)
+    alter(
+        talk, ({"user": "anna"}, {"request_percentage": 0.5}), ({"ip": "10.0.0.7"}, {"connection_creation_rate": 5.0})
+    )
+    settled(talk, 2)
+    describe(talk)
+    describe(talk, ("ip", ANY, None))
+    alter(
+        talk, ({"user": "anna"}, {"request_percentage": None}), ({"ip": "10.0.0.7"}, {"connection_creation_rate": None})
+    )
+    settled(talk, 0)
+
+
+@conversation
 def clients_limited_by_quotas(talk: Talk) -> None:
     """The rate is that of about ten seconds. A client above its quota gets no records, and has to wait for its next answer."""
     topic = talk.topic()

@@ -6,7 +6,7 @@ import pytest
 
 from support.small_broker import SmallBroker
 from tautolog.core.node import Mute, Peer
-from tautolog.core.quotas import CONSUMED, PRODUCED
+from tautolog.core.quotas import CONSUMED, PRODUCED, REQUESTS
 
 ONE, TWO = Peer(1, "/127.0.0.1"), Peer(2, "/127.0.0.1")
 
@@ -84,13 +84,28 @@ def test_most_specific_quota_counts(broker):
         {"user": "ANONYMOUS", "client_id": None},
         {"user": "ANONYMOUS", "client_id": "shop"},
     ]
-    assert broker.quotas.most("shop") is None
+    assert broker.quotas.most(ONE, "shop") is None
     for number, entity in enumerate(order, 1):
         broker.controller.limit(CONSUMED, 100.0 * number, **entity)
-        assert broker.quotas.most("shop") == 1000 * number
+        assert broker.quotas.most(ONE, "shop") == 1000 * number
 
 
 def test_quotas_of_others_do_not_count(broker):
     broker.controller.limit(PRODUCED, 1.0, user="anna")
     broker.controller.limit(PRODUCED, 1.0, user="ANONYMOUS", client_id="other")
     assert wait_ms(broker, 1_000_000) == 0
+
+
+def test_each_user_has_its_own_quota(broker):
+    anna, ben, carl = (Peer(1, "/127.0.0.1", principal=f"User:{name}") for name in ("anna", "ben", "carl"))
+    broker.controller.limit(PRODUCED, 1000.0, user=None)
+    broker.controller.limit(PRODUCED, 500.0, user="anna")
+    assert [wait_ms(broker, 10_000, peer=peer) for peer in (anna, ben, carl)] == [10_000, 0, 0]
+
+
+def test_request_time_is_a_percentage_and_a_wait_takes_at_most_a_second(broker):
+    broker.controller.limit(REQUESTS, 10.0, client_id="shop")
+    assert [broker.quotas.count_time(ONE, "shop", spent_ms) for spent_ms in (1000, 5, 10**9)] == [0, 50, 1000]
+    assert broker.quotas.count_time(ONE, "other", 10**9) == 0
+    broker.wait(11_000)
+    assert broker.quotas.count_time(ONE, "shop", 0) == 0

@@ -1,6 +1,6 @@
-"""AlterClientQuotas, versions 0-1: set or remove quotas of users and client ids (KIP-546).
+"""AlterClientQuotas, versions 0-1: set or remove quotas of users, client ids and addresses (KIP-546).
 
-The quotas `producer_byte_rate` and `consumer_byte_rate` are supported. Others are refused with INVALID_REQUEST.
+The quota `controller_mutation_rate` is not supported, and is refused with INVALID_REQUEST.
 """
 
 from __future__ import annotations

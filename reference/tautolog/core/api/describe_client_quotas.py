@@ -16,7 +16,7 @@ from tautolog.core.messages.describe_client_quotas import (
 )
 from tautolog.core.metadata.image import Entity
 from tautolog.core.node import Peer, Request
-from tautolog.core.quotas import CLIENT_ID, USER
+from tautolog.core.quotas import CLIENT_ID, IP, USER
 from tautolog.core.services import Services
 
 KEY = 48
@@ -52,10 +52,10 @@ def _refusal(components: Sequence[ComponentData]) -> tuple[ErrorCode, str] | Non
     for one in components:
         if not one.entity_type or kinds.count(one.entity_type) > 1:
             return ErrorCode.INVALID_REQUEST, "Each part of the filter needs its own type."
-        if one.entity_type not in {USER, CLIENT_ID, "ip"}:
+        if one.entity_type not in {USER, CLIENT_ID, IP}:
             return (
                 ErrorCode.UNSUPPORTED_VERSION,
-                f"Quotas belong to a {USER} or a {CLIENT_ID}, not to {one.entity_type!r}.",
+                f"Quotas belong to a {USER}, a {CLIENT_ID} or an {IP}, not to {one.entity_type!r}.",
             )
         if one.match_type not in Match.__members__.values() or (one.match is None) == (one.match_type == Match.EXACT):
             return (

@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Mapping
 from enum import IntEnum
 from functools import cache
+from ipaddress import ip_address
 
 from tautolog.core.configs import tables
 
@@ -206,6 +207,19 @@ def _principals(definition: Definition, value: Value) -> None:
         raise BadValue(definition, value, "Write principals with semicolons between them: User:alice;User:bob")
 
 
+def counts_by_address(text: str) -> dict[str, int]:
+    """Read a value such as `10.0.0.7:50,[::1]:9`. Raises `ValueError`."""
+    items = [item.rpartition(":") for item in text.split(",") if item.strip()]
+    return {str(ip_address(address.strip(" []"))): int(count) for address, _, count in items}
+
+
+def _counts_by_address(definition: Definition, value: Value) -> None:
+    try:
+        counts_by_address(str(value))
+    except ValueError:
+        raise BadValue(definition, value, "Write IP addresses with counts: 10.0.0.7:50,10.0.0.8:0") from None
+
+
 def _non_empty(definition: Definition, value: Value) -> None:
     if value == "":
         raise BadValue(definition, "", "String must be non-empty")
@@ -236,6 +250,7 @@ def _anything(definition: Definition, value: Value) -> None:
 _RULES: dict[str, Callable[[Definition, Value], None]] = {
     "gzip-level": _gzip_level,
     "authorizer": _authorizer,
+    "counts-by-address": _counts_by_address,
     "principals": _principals,
     "non-empty": _non_empty,
     "non-null": _anything,

@@ -106,7 +106,7 @@ socket.receive.buffer.bytes|int|102400||high
 socket.request.max.bytes|int|104857600|1..|high
 socket.listen.backlog.size|int|50|1..|medium
 max.connections.per.ip|int|2147483647|0..|medium|cluster
-max.connections.per.ip.overrides|string|||medium|cluster
+max.connections.per.ip.overrides|string||counts-by-address|medium|cluster
 max.connections|int|2147483647|0..|medium|cluster
 max.connection.creation.rate|int|2147483647|0..|medium|cluster
 connections.max.idle.ms|long|600000||medium

@@ -3,26 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from ipaddress import ip_address
 from typing import Final
 
 from tautolog.core.controller.creation import Refusal
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.alter_client_quotas import OpData
+from tautolog.core.metadata.acls import normal_address
 from tautolog.core.metadata.image import Entity
-from tautolog.core.metadata.records import ClientQuotaRecord, MetadataRecord
-from tautolog.core.quotas import CLIENT_ID, KEYS, USER
-
-OF_KAFKA: Final = ("controller_mutation_rate", "request_percentage", "connection_creation_rate")
-"""The quotas that Tautolog does not support."""
+from tautolog.core.metadata.records import ClientQuotaRecord, MetadataRecord, QuotaPart
+from tautolog.core.quotas import CLIENT_ID, CONNECTIONS, CONSUMED, IP, PRODUCED, REQUESTS, USER
 
 MAX_RATE: Final = 2**63 - 1
 
 
 def quota_records(entity: Entity, changes: Sequence[OpData]) -> list[MetadataRecord] | Refusal:
     """Return the records for the changes of one entity."""
-    problem = _entity_problem(entity) or next(filter(None, map(_problem, changes)), None)
+    problem = _entity_problem(entity) or next(filter(None, (_problem(entity, change) for change in changes)), None)
     if problem is not None:
         return Refusal(ErrorCode.INVALID_REQUEST, problem)
+    if entity[0].entity_type == IP and entity[0].entity_name:
+        entity = (QuotaPart(IP, normal_address(entity[0].entity_name)),)
     return [
         ClientQuotaRecord(list(entity), change.key, 0.0 if change.remove else change.value, change.remove)
         for change in changes
@@ -36,20 +37,31 @@ def _entity_problem(entity: Entity) -> str | None:
     if len(set(kinds)) < len(kinds):
         return "An entity has two parts of the same type."
     for kind, name in entity:
-        if kind not in {USER, CLIENT_ID}:
-            return f"Quotas belong to a {USER} or a {CLIENT_ID}, not to {kind!r}."
+        if kind not in {USER, CLIENT_ID, IP}:
+            return f"Quotas belong to a {USER}, a {CLIENT_ID} or an {IP}, not to {kind!r}."
+        if kind == IP and (len(entity) > 1 or not (name is None or _is_address(name))):
+            return f"An entity of the type {IP} has one IP address, and no other part."
         if name == "":
             return f"The {kind} is empty. Use null for the default."
     return None
 
 
-def _problem(change: OpData) -> str | None:
+def _is_address(name: str) -> bool:
+    try:
+        ip_address(name)
+    except ValueError:
+        return False
+    return True
+
+
+def _problem(entity: Entity, change: OpData) -> str | None:
     if change.remove:
         return None
-    if change.key in OF_KAFKA:
-        return f"Tautolog does not support the quota {change.key}. It supports {' and '.join(KEYS)}."
-    if change.key not in KEYS:
-        return f"Unknown quota {change.key}. Use {' or '.join(KEYS)}."
-    if not (change.value.is_integer() and 1 <= change.value <= MAX_RATE):
-        return f"{change.key} must be a positive whole number, not {change.value:g}."
+    keys = [CONNECTIONS] if entity[0].entity_type == IP else [PRODUCED, CONSUMED, REQUESTS]
+    if change.key not in keys:
+        return f"Tautolog does not support the quota {change.key} for this entity. It supports {', '.join(keys)}."
+    if not 0 < change.value <= MAX_RATE:
+        return f"{change.key} must be a positive number, not {change.value:g}."
+    if change.key != REQUESTS and not change.value.is_integer():
+        return f"{change.key} must be a whole number, not {change.value:g}."
     return None

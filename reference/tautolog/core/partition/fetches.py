@@ -97,7 +97,7 @@ class Fetches:
         asked = self.sessions.take(body, version, now_ms)
         if isinstance(asked, ErrorCode):
             return FetchResponse(0, asked, 0, [], [])
-        limits = body.max_bytes, self._config.get_int("fetch.max.bytes"), self._quotas.most(request.client_id)
+        limits = body.max_bytes, self._config.get_int("fetch.max.bytes"), self._quotas.most(peer, request.client_id)
         max_bytes = min(limit for limit in limits if limit is not None)
         replica_id = body.replica_id if version < 15 else body.replica_state.replica_id
         fetch = Fetch(peer, request, asked, max_bytes, replica_id, committed=body.isolation_level == READ_COMMITTED)

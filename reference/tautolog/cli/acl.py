@@ -1,0 +1,210 @@
+"""`tautolog acl`: add, list and delete the ACLs of a Kafka cluster.
+
+The three commands have the same options. So `delete` with the options of an `add` deletes the added ACLs.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterable
+from ipaddress import ip_network
+from typing import Any, Final
+
+import attrs
+import click
+
+from tautolog.cli import printing
+from tautolog.cli.errors import Usage
+from tautolog.cli.remote import Cluster, Failed, cluster_options
+from tautolog.core.metadata.acls import (
+    ANY,
+    CLUSTER_NAME,
+    MATCH,
+    WILDCARD,
+    Acl,
+    Filter,
+    Operation,
+    PatternType,
+    Permission,
+    ResourceType,
+)
+
+_OPERATIONS: Final = {one.title: one for one in Operation}
+_OF_RESOURCE: Final[dict[int, str]] = {
+    ResourceType.TOPIC: "All Read Write Create Delete Alter Describe DescribeConfigs AlterConfigs",
+    ResourceType.GROUP: "All Read Delete Describe DescribeConfigs AlterConfigs",
+    ResourceType.TRANSACTIONAL_ID: "All Write Describe TwoPhaseCommit",
+    ResourceType.CLUSTER: "All Create Alter Describe ClusterAction DescribeConfigs AlterConfigs IdempotentWrite",
+}
+
+
+@attrs.frozen
+class Selection:
+    """The values of the options."""
+
+    principal: str | None
+    operations: tuple[str, ...]
+    topics: tuple[str, ...]
+    groups: tuple[str, ...]
+    transactional_ids: tuple[str, ...]
+    whole_cluster: bool
+    prefix: bool
+    host: str | None
+    deny: bool
+
+    def resources(self) -> list[tuple[int, str | None, int]]:
+        """The type, the name and the pattern type of each resource."""
+        pattern = PatternType.PREFIXED if self.prefix else PatternType.LITERAL
+        named = {
+            ResourceType.TOPIC: self.topics,
+            ResourceType.GROUP: self.groups,
+            ResourceType.TRANSACTIONAL_ID: self.transactional_ids,
+        }
+        cluster = [(ResourceType.CLUSTER, CLUSTER_NAME, PatternType.LITERAL)] if self.whole_cluster else []
+        return [*((kind, name, pattern) for kind, names in named.items() for name in names), *cluster]
+
+    def filters(self, host: str | None, permission: int) -> list[Filter]:
+        """One filter for each resource and operation. The arguments are the defaults of `--host` and `--deny`."""
+        principal = self.principal if self.principal is None or ":" in self.principal else f"User:{self.principal}"
+        everything = ANY, None, PatternType.PREFIXED if self.prefix else ANY
+        return [
+            Filter(*resource, principal, self.host or host, operation, Permission.DENY if self.deny else permission)
+            for resource in self.resources() or [everything]
+            for operation in [_OPERATIONS[name].value for name in self.operations] or [ANY]
+        ]
+
+
+def _options(command: Callable[..., None]) -> Callable[..., Any]:
+    @click.argument("principal", required=command.__name__ != "list_")
+    @click.option(
+        "--operation",
+        "operations",
+        type=click.Choice(list(_OPERATIONS), case_sensitive=False),
+        metavar="NAME",
+        multiple=True,
+        help=f"{', '.join(_OPERATIONS)}. Repeatable.",
+    )
+    @click.option("--topic", "topics", metavar="NAME", multiple=True, help="A topic, or '*' for all. Repeatable.")
+    @click.option("--group", "groups", metavar="NAME", multiple=True, help="A group, or '*' for all. Repeatable.")
+    @click.option(
+        "--transactional-id",
+        "transactional_ids",
+        metavar="NAME",
+        multiple=True,
+        help="A transactional id, or '*' for all. Repeatable.",
+    )
+    @click.option("--cluster", "whole_cluster", is_flag=True, help="The cluster itself.")
+    @click.option("--prefix", is_flag=True, help="The names are prefixes.")
+    @click.option("--host", metavar="ADDRESS", help="The IP address or the network of the client.")
+    @click.option("--deny", is_flag=True, help="The ACLs deny the operations.")
+    @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+    @cluster_options
+    @functools.wraps(command)
+    def wrapped(*, cluster: Cluster, as_json: bool, **options: Any) -> None:
+        command(cluster, Selection(**options), as_json=as_json)
+
+    return wrapped
+
+
+@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+def acl() -> None:
+    """Add, list and delete permissions (ACLs).
+
+    A PRINCIPAL is a user: alice or User:alice. '*' means all users.
+    """
+
+
+@acl.command()
+@_options
+def add(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
+    """Allow or deny operations, and print the ACLs.
+
+    \b
+    tautolog acl add shop --operation write --topic orders
+    tautolog acl add billing --operation read --topic orders --group billing
+    """  # noqa: D301  # click needs this character
+    _check_new(selection)
+    acls = [Acl._make(one) for one in selection.filters(WILDCARD, Permission.ALLOW)]
+    cluster.check("the ACLs", *cluster.ask("CreateAcls", creations=[tuple(one) for one in acls]).results)
+    _show(acls, as_json=as_json)
+
+
+def _check_new(selection: Selection) -> None:
+    """Refuse ACLs that a broker would store, but that would have no effect."""
+    if not selection.principal or not selection.operations or not selection.resources():
+        raise Usage("give a user, --operation, and one of --topic, --group, --transactional-id and --cluster")
+    for kind, name, _ in selection.resources():
+        if name and name.endswith(WILDCARD) and (name != WILDCARD or selection.prefix):
+            raise Usage(f"{name}: '*' is a wildcard only as a whole name; for a prefix, use --prefix without '*'")
+        known = _OF_RESOURCE[kind].split()
+        for operation in selection.operations:
+            if operation not in known:
+                raise Usage(f"--operation {operation}: a {ResourceType(kind).title} has only {', '.join(known)}")
+    if selection.host is not None and selection.host != WILDCARD:
+        try:
+            ip_network(selection.host, strict=False)
+        except ValueError:
+            raise Usage(f"--host {selection.host}: write an IP address, or a network such as 10.0.0.0/8") from None
+
+
+@acl.command("list")
+@_options
+def list_(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
+    """List the ACLs that match the options.
+
+    For a resource, the list also has the prefixes and wildcards that apply to it.
+    """
+    answer = cluster.ask(
+        "DescribeAcls",
+        resource_type_filter=ANY,
+        resource_name_filter=None,
+        pattern_type_filter=ANY,
+        principal_filter=None,
+        host_filter=None,
+        operation=ANY,
+        permission_type=ANY,
+    )
+    cluster.check("the list of ACLs", answer)
+    filters = [one if selection.prefix else one._replace(pattern_type=MATCH) for one in selection.filters(None, ANY)]
+    acls = [_read(resource, entry) for resource in answer.resources for entry in resource.acls]
+    _show((one for one in acls if any(wanted.matches(one) for wanted in filters)), as_json=as_json)
+
+
+@acl.command()
+@_options
+def delete(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
+    """Delete the ACLs that match the options, and print them.
+
+    Without a resource, an operation or a host, the ACLs for all of them match. ACLs that deny match only with --deny.
+    """
+    filters = [tuple(one) for one in selection.filters(None, Permission.ALLOW)]
+    results = cluster.ask("DeleteAcls", filters=filters).filter_results
+    deleted = [one for result in results for one in result.matching_acls]
+    cluster.check("the deletion of ACLs", *results, *deleted)
+    if not deleted:
+        raise Failed(f"no ACL on {cluster} matches; see tautolog acl list")
+    _show((_read(one, one) for one in deleted), as_json=as_json)
+
+
+def _read(resource: Any, entry: Any) -> Acl:
+    return Acl._make(getattr(resource if number < 3 else entry, name) for number, name in enumerate(Acl._fields))
+
+
+def _show(acls: Iterable[Acl], *, as_json: bool) -> None:
+    columns = "principal", "permission", "operation", "resource", "pattern", "name", "host"
+    rows = sorted(
+        (
+            one.principal,
+            Permission(one.permission_type).title,
+            Operation(one.operation).title,
+            ResourceType(one.resource_type).title,
+            PatternType(one.pattern_type).title,
+            one.resource_name,
+            one.host,
+        )
+        for one in set(acls)
+    )
+    if as_json:
+        printing.show_json([dict(zip(columns, row, strict=True)) for row in rows])
+    else:
+        printing.show(columns, rows)

@@ -1,0 +1,98 @@
+"""`tautolog quota`: set, list and delete the client quotas of a Kafka cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+import click
+
+from tautolog.cli import printing
+from tautolog.cli.errors import Usage
+from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
+
+DEFAULT: Final = "*"
+KINDS: Final = ("user", "client-id", "ip")
+
+
+def _options(command: Callable[..., None]) -> Callable[..., Any]:
+    command = cluster_options(command)
+    for kind in reversed(KINDS):
+        command = click.option(f"--{kind}", metavar="NAME", help=f"The {kind}, or '*' for the default.")(command)
+    return command
+
+
+@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+def quota() -> None:
+    """Set, list and delete the quotas of users, client ids and addresses."""
+
+
+@quota.command("set")
+@click.argument("quotas", nargs=-1, required=True, metavar="NAME=VALUE…")
+@_options
+def set_(quotas: tuple[str, ...], *, cluster: Cluster, **options: str | None) -> None:
+    """Set quotas.
+
+    Users and client ids have producer_byte_rate, consumer_byte_rate and request_percentage. Addresses have connection_creation_rate.
+    """
+    try:
+        changes = [(name, float(value), False) for name, value in pairs(quotas, "quota").items()]
+    except ValueError:
+        raise Usage(f"{' '.join(quotas)}: the value of a quota must be a number") from None
+    _alter(cluster, _entity(options), changes)
+    click.echo(f"set {printing.count(len(changes), 'quota')}")
+
+
+@quota.command()
+@click.argument("names", nargs=-1, metavar="[NAME…]")
+@_options
+def delete(names: tuple[str, ...], *, cluster: Cluster, **options: str | None) -> None:
+    """Delete quotas. Without a NAME, delete all of this user, client id or address."""
+    entity = _entity(options)
+    existing = [name for owner, name, _ in _all(cluster) if owner == entity]
+    if not existing or not set(names) <= set(existing):
+        raise Failed(f"{cluster} has no such quota; see tautolog quota list")
+    changes = [(name, 0.0, True) for name in existing if name in names or not names]
+    _alter(cluster, entity, changes)
+    click.echo(f"deleted {printing.count(len(changes), 'quota')}")
+
+
+@quota.command("list")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@cluster_options
+def list_(*, cluster: Cluster, as_json: bool) -> None:
+    """List quotas: user, client id, address, name, value."""
+    columns = "user", "client_id", "ip", "quota", "value"
+    rows = [
+        (*map(owner.get, KINDS), name, int(value) if value.is_integer() else value)
+        for owner, name, value in _all(cluster)
+    ]
+    rows.sort(key=str)
+    if as_json:
+        printing.show_json([dict(zip(columns, row, strict=True)) for row in rows])
+    else:
+        printing.show(columns, rows)
+
+
+def _entity(options: Mapping[str, str | None]) -> dict[str, str]:
+    entity = {kind.replace("_", "-"): name for kind, name in options.items() if name is not None}
+    if not entity:
+        raise Usage("give --user, --client-id or --ip")
+    return entity
+
+
+def _alter(cluster: Cluster, entity: Mapping[str, str], changes: list[tuple[str, float, bool]]) -> None:
+    parts = [(kind, None if name == DEFAULT else name) for kind, name in entity.items()]
+    answer = cluster.ask("AlterClientQuotas", entries=[(parts, changes)], validate_only=False)
+    cluster.check("the quotas", *answer.entries)
+
+
+def _all(cluster: Cluster) -> list[tuple[dict[str, str], str, float]]:
+    """Return the entity, the name and the value of each quota."""
+    answer = cluster.ask("DescribeClientQuotas", components=[], strict=False)
+    cluster.check("the list of quotas", answer)
+    return [
+        ({part.entity_type: part.entity_name or DEFAULT for part in entry.entity}, one.key, one.value)
+        for entry in answer.entries
+        for one in entry.values
+    ]

@@ -1,0 +1,108 @@
+"""Permissions, quotas and connection limits of a real broker, with the commands and with real clients."""
+
+import json
+from contextlib import closing
+
+import pytest
+from click.testing import CliRunner
+from confluent_kafka import Consumer, KafkaError, Producer
+
+from conformance.talk import Connection
+from support.served import TIMEOUT_S, Served
+from tautolog.cli.main import tautolog
+from tautolog.core.configs.definitions import STANDARD_AUTHORIZER
+from tautolog.core.messages.metadata import MetadataRequest
+
+pytestmark = pytest.mark.xdist_group("permissions")
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("permissions")
+    settings = {
+        "authorizer.class.name": STANDARD_AUTHORIZER,
+        "allow.everyone.if.no.acl.found": "true",
+        "group.initial.rebalance.delay.ms": "0",
+        "offsets.topic.num.partitions": "1",
+    }
+    served = Served(folder, settings, arguments=("--audit-log", str(folder / "audit.log"), "--log-level", "error"))
+    yield served.start()
+    served.stop()
+
+
+def run(served, line, code=0):
+    result = CliRunner().invoke(tautolog, [*line.split(), "--bootstrap", served.bootstrap], catch_exceptions=False)
+    assert result.exit_code == code, result.output
+    return result.output
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_running_consumer_gets_no_records_while_its_acl_is_deleted(served, protocol):
+    topic = f"orders-{protocol}"
+    reading = f"ANONYMOUS --operation read --topic {topic}"
+    run(served, f"topic create {topic}")
+    run(served, f"acl add {reading} --operation write")
+    config = {"bootstrap.servers": served.bootstrap}
+    producer = Producer(config | {"enable.idempotence": True})
+
+    def write_and_poll(value):
+        producer.produce(topic, value)
+        assert producer.flush(TIMEOUT_S) == 0
+        return consumer.poll(TIMEOUT_S)
+
+    with closing(
+        Consumer(config | {"group.id": topic, "group.protocol": protocol, "auto.offset.reset": "earliest"})
+    ) as consumer:
+        consumer.subscribe([topic])
+        assert write_and_poll(b"before").value() == b"before"
+        run(served, f"acl delete {reading}")
+        assert write_and_poll(b"after").error().code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
+        run(served, f"acl add {reading}")
+        later = (consumer.poll(TIMEOUT_S) for _ in range(100))
+        assert next(message for message in later if not message.error()).value() == b"after"
+    assert f"request=Fetch operation=Read resource=Topic:{topic}\n" in (served.folder / "audit.log").read_text()
+    assert "denied" not in served.log_text()
+
+
+def test_acls_are_added_listed_and_deleted(served):
+    allowed = run(served, "acl add anna --operation read --topic shop. --group shop. --prefix")
+    denied = run(served, "acl add User:anna --deny --operation ALL --topic shop.pay --host 10.0.0.0/8")
+    assert denied == "User:anna\tDeny\tAll\tTopic\tLiteral\tshop.pay\t10.0.0.0/8\n"
+    assert run(served, "acl list anna") == allowed + denied
+    assert [one["name"] for one in json.loads(run(served, "acl list --topic shop.pay --json"))] == ["shop.", "shop.pay"]
+    assert "may not describe" in run(served, "topic create shop.new")  # the cluster has no ACL, so everyone has Create
+    assert "TOPIC_AUTHORIZATION_FAILED" in run(served, "topic describe shop.new", 1)
+    assert run(served, "acl delete anna") == allowed
+    assert "no ACL" in run(served, "acl delete anna", 1)
+    assert run(served, "acl delete anna --deny") == denied
+
+
+@pytest.mark.parametrize("options", ["", "--topic shop*", "--topic * --prefix", "--cluster", "--topic a --host here"])
+def test_acl_without_an_effect_is_wrong_usage(served, options):
+    run(served, f"acl add anna --operation read {options}", 64)
+
+
+def throttle_ms(connection):
+    connection.send(MetadataRequest([]), 9)
+    return connection.receive().throttle_time_ms
+
+
+def test_client_above_its_request_quota_has_to_wait(served):
+    entity = "--user ANONYMOUS --client-id busy"
+    run(served, f"quota set {entity} request_percentage=1e-09")
+    assert run(served, "quota list") == "ANONYMOUS\tbusy\t-\trequest_percentage\t1e-09\n"
+    for client_id, waits in ("busy", True), ("other", False):
+        connection = Connection(served.address, client_id)
+        with connection.socket:
+            assert [throttle_ms(connection) > 0 for _ in range(2)] == [False, waits]
+    assert run(served, f"quota delete {entity}") == "deleted 1 quota\n"
+    assert "It supports connection_creation_rate" in run(served, "quota set --ip * request_percentage=1", 1)
+
+
+def test_connection_above_the_limit_is_closed(serve):
+    served = serve(settings={"max.connections.per.ip": "1"})
+    first, second = Connection(served.address, "a"), Connection(served.address, "b")
+    with first.socket, second.socket:
+        assert second.socket.recv(1) == b""
+        assert throttle_ms(first) == 0
+    assert "host=127.0.0.1 listener=PLAINTEXT limit=max.connections.per.ip" in served.log_text()

@@ -1,0 +1,169 @@
+"""Permissions, in the cases that the comparison with Apache Kafka does not show."""
+
+from functools import partial
+
+import pytest
+
+from conformance.permissions import InProcess, UserTalk, join, refusals
+from support.permissions import AUTHORIZER, GuardedBroker, creating, deleting, peer_of
+from support.whole_broker import WholeBroker
+from tautolog.core import api
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.allocate_producer_ids import AllocateProducerIdsRequest
+from tautolog.core.metadata.acls import Operation, ResourceType
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.node import CONTROLLERS, Disconnect
+from tautolog.core.permissions.authorizer import Authorizer
+from tautolog.core.permissions.check import MOST_LINES
+from tautolog.core.permissions.rules import OPEN, RULES
+
+ANNA = peer_of("anna")
+
+
+@pytest.fixture
+def world():
+    return GuardedBroker(
+        offsets_topic_num_partitions=1,
+        share_coordinator_state_topic_num_partitions=1,
+        group_consumer_assignment_interval_ms=0,
+        group_share_assignment_interval_ms=0,
+    )
+
+
+@pytest.fixture
+def talk(world):
+    talk = UserTalk(partial(InProcess, world))
+    talk.topic("open"), talk.topic("secret")
+    world.controller.ensure("__consumer_offsets")
+    talk.change(creating("allow anna all topic x.open", "allow anna all group open"))
+    return talk
+
+
+def refused(talk, name, **values):
+    return refusals(talk, talk.quietly(*talk.request(name, **{"about": ["x.open", "x.secret"]} | values), "anna"))
+
+
+def test_each_api_of_clients_has_a_rule():
+    assert {handler.name.title().replace("_", "") for handler in api.handlers().values()} - OPEN - RULES.keys() == set()
+
+
+def test_api_without_a_rule_is_only_for_super_users(world, talk, monkeypatch):
+    monkeypatch.delitem(RULES, "Metadata")
+    assert isinstance(world.ask_as(ANNA, *talk.request("metadata")), Disconnect)
+    assert world.ask(*talk.request("metadata")).topics
+
+
+def test_broker_without_an_authorizer_refuses_acls():
+    (result,) = WholeBroker().ask(creating("deny anna all topic *"), 3).results
+    assert result.error_code == ErrorCode.SECURITY_DISABLED
+
+
+def test_refused_part_has_no_effect_and_is_one_audit_line(world, talk):
+    assert refused(talk, "produce", about=["x.secret", "x.open", "x.secret"]) == ["x.secret:29"]
+    assert refused(talk, "metadata", topics=None) == []
+    assert [world.broker.replicas.get(name, 0).log_end_offset for name in ("x.open", "x.secret")] == [1, 0]
+    assert world.audit == [
+        "denied principal=User:anna host=127.0.0.1 listener=PLAINTEXT request=Produce operation=Write resource=Topic:x.secret"
+    ]
+
+
+def test_client_cannot_forge_audit_lines_or_write_many_with_one_request(world, talk):
+    refused(talk, "metadata", about=[f"{number}\ndenied" * 100 for number in range(100)])
+    assert len("\n".join(world.audit).splitlines()) == MOST_LINES
+    assert max(map(len, world.audit)) < 500
+
+
+def test_transactional_records_need_the_transactional_id(talk):
+    assert refused(talk, "produce", transactional_id="other") == ["x.open:53", "x.secret:53"]
+
+
+def test_answers_do_not_show_whether_a_forbidden_topic_exists(world, talk):
+    """The first versions have names instead of ids."""
+    requests = [talk.request(one.name, one.first, about=["z", "x.secret", "a"]) for one in api.handlers().values()]
+    before = [world.ask_as(ANNA, *request) for request in requests if "'x.secret'" in repr(request)]
+    world.controller.delete_topic("x.secret")
+    assert [world.ask_as(ANNA, *request) for request in requests if "'x.secret'" in repr(request)] == before
+    assert len(before) > 20
+
+
+def test_topics_are_created_automatically_only_with_create(world, talk):
+    talk.change(creating("allow anna write topic new...", "allow anna create topic new-1"))
+    assert refused(talk, "metadata", about=["new-1", "new-2", "other"], allow_auto_topic_creation=True) == [
+        "new-2:29",
+        "other:29",
+    ]
+    assert world.broker.image.topics.keys() & {"new-1", "new-2", "other"} == {"new-1"}
+
+
+@pytest.mark.parametrize("name", ["fetch", "share_fetch"])
+def test_waiting_fetch_gets_no_records_after_its_permission_has_ended(world, talk, name):
+    join(talk, "share_group_heartbeat", "anna")
+    limits = {"max_wait_ms": 5000, "min_bytes": 1, "max_records": 10}
+    world.send(ANNA, *talk.request(name, about=["x.open"], share_session_epoch=0, acknowledgement_batches=[], **limits))
+    world.ask(deleting("allow anna all topic x.open"), 3)
+    assert not world.answers
+    world.ask(*talk.request("produce"))
+    (part,) = world.receive().responses[0].partitions
+    assert (part.error_code, bool(part.records)) == (ErrorCode.TOPIC_AUTHORIZATION_FAILED, False)
+
+
+def test_regular_expression_follows_the_permissions(world, talk):
+    def matches():
+        join(talk, "consumer_group_heartbeat", "anna", subscribed_topic_names=[], subscribed_topic_regex="x.*")
+        return world.broker.groups.groups["open"].matches["x.*"]
+
+    assert matches() == ("x.open",)
+    world.restart()
+    join(talk, "consumer_group_heartbeat", "setup", member_id="other", subscribed_topic_names=["x.secret"])
+    assert world.broker.groups.groups["open"].matches["x.*"] == matches() == ("x.open",)
+    talk.change(creating("allow anna read topic x.secret"))
+    assert matches() == ("x.open", "x.secret")
+
+
+def test_acls_survive_a_restart_and_a_snapshot(world, talk):
+    talk.change(creating("allow anna all topic x...", "deny anna write topic x.op..."))
+    talk.change(deleting("allow anna all topic x.open"))
+    before = talk.acls()
+    world.restart()
+    world.broker.restore(world.broker.snapshot(), world.broker.metadata.end_offset)
+    assert (talk.acls(), refused(talk, "produce")) == (before, ["x.open:29"])
+
+
+def test_everyone_may_use_only_resources_without_any_acl(world, talk):
+    world.restart(allow_everyone_if_no_acl_found="true")
+    assert refused(talk, "produce") == []
+    talk.change(creating("allow ben read topic x.sec..."))
+    assert refused(talk, "produce") == ["x.secret:29"]
+
+
+def test_only_super_users_are_served_before_the_acls_are_loaded():
+    authorizer = Authorizer(Metadata(), BrokerConfig(AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}))
+    assert [
+        authorizer.allows(peer, Operation.READ, ResourceType.TOPIC, "a") for peer in (ANNA, peer_of("ANONYMOUS"))
+    ] == [False, True]
+
+
+def test_listener_for_nodes_needs_cluster_action(world, talk):
+    node = peer_of("node", CONTROLLERS)
+    forwarded = creating("allow anna all cluster"), 3
+    assert isinstance(world.ask_as(node, *talk.request("fetch")), Disconnect)
+    assert isinstance(world.ask_as(peer_of("ANONYMOUS", CONTROLLERS, node), *forwarded), Disconnect)
+    talk.change(creating("allow node cluster_action cluster"))
+    client = peer_of("anna", CONTROLLERS, node)
+    assert world.ask_as(node, AllocateProducerIdsRequest(), 0).error_code == ErrorCode.STALE_BROKER_EPOCH
+    assert isinstance(world.ask_as(client, AllocateProducerIdsRequest(), 0), Disconnect)
+    assert refusals(talk, world.ask_as(client, *forwarded)) == ["31"]
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "authorizer.class.name=my.Authorizer",
+        "super.users=admin",
+        "super.users=User:a,User:b",
+        "max.connections.per.ip.overrides=here:1",
+    ],
+)
+def test_settings_that_would_not_work_are_refused(setting):
+    assert BrokerConfig.check(dict([setting.split("=")])).startswith("Invalid value")
