@@ -141,7 +141,7 @@ class Acls:
 
     def __init__(self) -> None:
         self.by_id: dict[bytes, Acl] = {}
-        self._by_pattern: dict[tuple[int, str, int], dict[Acl, None]] = {}
+        self._by_pattern: dict[tuple[int, str | None, int], dict[Acl, bytes]] = {}
         self._lengths: Counter[int] = Counter()
         """The lengths of the names in ACLs. Only prefixes of these lengths need a lookup."""
         self._cache: dict[tuple[str, str, int, str], int | None] = {}
@@ -152,7 +152,7 @@ class Acls:
     def add(self, acl_id: bytes, acl: Acl) -> None:
         """Add an ACL that does not exist yet."""
         self.by_id[acl_id] = acl
-        self._by_pattern.setdefault(acl[:3], {})[acl] = None
+        self._by_pattern.setdefault(acl[:3], {})[acl] = acl_id
         self._lengths[len(acl.resource_name)] += 1
         self._cache.clear()
 
@@ -167,6 +167,8 @@ class Acls:
 
     def select(self, wanted: Filter) -> dict[bytes, Acl]:
         """Return the ACLs that match a filter, by id."""
+        if wanted.resource_type != ANY and wanted.resource_name is not None and wanted.pattern_type not in {ANY, MATCH}:
+            return {acl_id: acl for acl, acl_id in self._by_pattern.get(wanted[:3], {}).items() if wanted.matches(acl)}
         return {acl_id: acl for acl_id, acl in self.by_id.items() if wanted.matches(acl)}
 
     def permitted(self, principal: str, host: str, kind: int, name: str) -> int | None:
