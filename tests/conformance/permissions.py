@@ -149,6 +149,7 @@ _VALUES_OF = {
     "produce": {"transactional_id": None},
     "consumer_group_heartbeat": {"member_epoch": 7, "topic_partitions": []},
     "share_group_heartbeat": {"member_epoch": 7},
+    "describe_user_scram_credentials": {"users": []},
     "share_fetch": {"share_session_epoch": 7},
     "share_acknowledge": {"share_session_epoch": 7},
     "write_txn_markers": {"partition_indexes": [7]},

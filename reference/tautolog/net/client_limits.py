@@ -12,7 +12,6 @@ from collections.abc import Callable
 from typing import Final, cast
 
 from tautolog.core.configs import definitions
-from tautolog.core.configs.effective import base_name
 from tautolog.core.metadata.acls import normal_address
 from tautolog.core.node import Peer
 from tautolog.core.ports import Instant
@@ -65,7 +64,7 @@ class ClientLimits:
 
     def _of_listener(self, name: str) -> int:
         text = self._broker.config.text(name)
-        return UNLIMITED if text is None else cast("int", definitions.broker()[base_name(name)].read(text))
+        return UNLIMITED if text is None else cast("int", definitions.broker()[definitions.base_name(name)].read(text))
 
     def release(self, peer: Peer) -> None:
         """A connection has ended."""

@@ -6,9 +6,9 @@ available because a producer wrote them, or because another member released them
 
 from __future__ import annotations
 
-from itertools import takewhile
 from collections.abc import Callable
 from functools import partial
+from itertools import takewhile
 from typing import Final
 
 import attrs
