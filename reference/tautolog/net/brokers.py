@@ -252,16 +252,17 @@ def _advertised(plan: Plan, number: int, first: str) -> dict[str, Address]:
 
 
 def _with_login_of_nodes(settings: dict[str, str], clients: list[str]) -> dict[str, str]:
-    """If clients log in, give the nodes a random user, unless the settings choose their protocol. Raises `Refused`."""
+    """If clients log in or need permissions, give the nodes a random user, unless the settings choose their protocol. Raises `Refused`."""
     protocols = settings.get("listener.security.protocol.map", "")
     chosen = CONTROLLERS in (entry.partition(":")[0].strip().upper() for entry in protocols.split(","))
     policies = check_security(settings, clients, CONTROLLERS if chosen else None).policies
-    if chosen or not any(policy.needs_login for policy in policies.values()):
+    if chosen or not (settings.get("authorizer.class.name") or any(policy.needs_login for policy in policies.values())):
         return settings
     user = f"node-{secrets.token_hex(8)}"
     login = f'ScramLoginModule required username="{user}" password="{secrets.token_hex(32)}";'
     return settings | {
         "listener.security.protocol.map": f"{protocols},{CONTROLLERS}:SASL_PLAINTEXT".lstrip(","),
+        "super.users": f"{settings.get('super.users', '')};User:{user}".lstrip(";"),
         "sasl.mechanism.controller.protocol": "SCRAM-SHA-256",
         "listener.name.controller.scram-sha-256.sasl.jaas.config": login,
     }

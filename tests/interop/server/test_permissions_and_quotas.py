@@ -106,3 +106,36 @@ def test_connection_above_the_limit_is_closed(serve):
         assert second.socket.recv(1) == b""
         assert throttle_ms(first) == 0
     assert "host=127.0.0.1 listener=PLAINTEXT limit=max.connections.per.ip" in served.log_text()
+
+
+@pytest.mark.nightly
+def test_transaction_of_a_user_with_few_permissions_in_a_cluster(tmp_path):
+    def login(user):
+        return {
+            "security.protocol": "SASL_PLAINTEXT",
+            "sasl.mechanism": "PLAIN",
+            "sasl.username": user,
+            "sasl.password": user,
+        }
+
+    admin, shop = (" ".join(f"-X {name}={value}" for name, value in login(user).items()) for user in ("admin", "shop"))
+    settings = {
+        "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.jaas.config": 'PlainLoginModule required user_admin="admin" user_shop="shop";',
+        "authorizer.class.name": STANDARD_AUTHORIZER,
+        "super.users": "User:admin",
+        "transaction.state.log.num.partitions": "3",
+    }
+    with Served(tmp_path, settings, arguments=("--brokers", "3", "--audit-log", str(tmp_path / "audit"))) as served:
+        run(served, f"acl add shop --operation write --topic orders --transactional-id shop {admin}")
+        run(served, f"topic create orders --partitions 3 {admin}")
+        producer = Producer(login("shop") | {"bootstrap.servers": served.bootstrap, "transactional.id": "shop"})
+        producer.init_transactions(TIMEOUT_S)
+        producer.begin_transaction()
+        for partition in range(3):
+            producer.produce("orders", b"x", partition=partition)
+        producer.commit_transaction(TIMEOUT_S)
+        assert "needs the permission Alter" in run(served, f"acl add shop --operation all --cluster {shop}", 1)
+    (line,) = (tmp_path / "audit").read_text().splitlines()
+    assert "principal=User:shop host=127.0.0.1 listener=CONTROLLER request=CreateAcls operation=Alter" in line
