@@ -43,8 +43,10 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option("--console-store", metavar="URL", help="Let the console show the workers of this store.")
     @click.option(
         "--console-config",
+        "--command-config",  # the name in the messages of all clients
+        "console_config",
         type=click.Path(exists=True, dir_okay=False),
-        help="The client configs of the console, such as its login: see --command-config of `tautolog console`.",
+        help="The client configs of the console, such as its login.",
     )
     @functools.wraps(command)
     def wrapped(**options: Any) -> Any:
@@ -94,6 +96,10 @@ class Observing:
             _free("--console", self.console, 1)
         elif self.console_write or self.console_store or self.console_config:
             raise Usage("--console-write, --console-store and --console-config need --console HOST:PORT")
+        if self.console_config:
+            from tautolog.cli import client_config
+
+            client_config.split(client_config.read(Path(self.console_config)))
         if self.console_store:
             from tautolog.cli.console import workers
 

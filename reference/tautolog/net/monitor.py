@@ -4,7 +4,7 @@
 |---|---|
 | `/metrics` | all metrics, for Prometheus |
 | `/metrics/clients` | only the metrics of the clients, for `tautolog top` and the console |
-| `/health` | 200 while the broker recovers its logs or its event loop runs |
+| `/health` | 200 during the start, and then while the event loop runs |
 | `/ready` | 200 while the broker serves clients, is not fenced, and knows an active controller |
 
 HTTP runs in other threads. They read the broker only through its event loop. An error here ends one HTTP request, and never the
@@ -38,7 +38,7 @@ Result = TypeVar("Result")
 
 
 class Monitor:
-    """The WSGI application. Create it on the event loop of the broker, directly before the server runs."""
+    """The WSGI application. Create it on the event loop of the broker, before the server runs."""
 
     def __init__(self, broker: Broker, server: Server, meter: Meter) -> None:
         self._broker = broker
@@ -47,8 +47,6 @@ class Monitor:
         self._metrics = Metrics(broker, server.driver, meter)
         self._loop = asyncio.get_running_loop()
         self._scraping = threading.Lock()
-        self._recovered = threading.Event()
-        self._loop.call_soon(self._recovered.set)  # the recovery blocks the event loop
         self._forget_clients()
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
@@ -57,8 +55,9 @@ class Monitor:
         if path not in {"/metrics", "/metrics/clients", "/health", "/ready"}:
             start_response("404 Not Found", [("Content-Type", "text/plain")])
             return [b"use /metrics, /health or /ready\n"]
-        if not self._recovered.is_set():
-            return health(start_response, None if path == "/health" else "the broker recovers its logs")
+        if path in {"/health", "/ready"} and not self._server.started:  # a long recovery blocks the event loop
+            starting = "the broker recovers its logs, or waits for its cluster"
+            return health(start_response, starting if path == "/ready" else None)
         try:
             if path in {"/health", "/ready"}:
                 problem = self._on_loop(self._why_not_ready)
@@ -79,8 +78,8 @@ class Monitor:
         return asyncio.run_coroutine_threadsafe(read(), self._loop).result(ANSWER_S)
 
     async def _why_not_ready(self) -> str | None:
-        if not self._server.serving:
-            return "the broker waits for its cluster, or it stops"
+        if self._server.stopping:
+            return "the broker stops"
         if self._broker.quorum.leader_id < 0:
             return "the broker knows no active controller"
         own = self._broker.image.brokers.get(self._broker.node_id)

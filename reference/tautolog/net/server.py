@@ -60,8 +60,7 @@ class Server:
     ) -> None:
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_exception)
-        self.serving = False
-        """Whether the server accepts clients, and does not stop."""
+        self.started = self.stopping = False
         self._say = say
         self._storage = storage
         self._ended: asyncio.Future[BaseException | None] = loop.create_future()
@@ -101,10 +100,10 @@ class Server:
             await asyncio.wait((clients, self._ended), return_when=asyncio.FIRST_COMPLETED)
         if not self._ended.done():
             await self._accept(for_nodes=False)
-            self.serving = True
+            self.started = True
             ready()
         error = await self._ended
-        self.serving = False
+        self.stopping = True
         if error is None:
             error = await self._leave()
         if error is not None:

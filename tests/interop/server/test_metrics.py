@@ -1,10 +1,12 @@
 """`serve --metrics`, `--log-format` and `--slow-request-ms` with real brokers."""
 
+import asyncio
 import contextlib
 import json
 import re
 import socket
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
@@ -14,6 +16,7 @@ from support.raw_client import FETCH, RawClient, batch, fetch_request
 from support.served import Served, wait_for
 from tautolog.cli.main import tautolog
 from tautolog.experiments.systems.kafka import KafkaClient
+from tautolog.net import monitor
 from tautolog.net.meter import MOST_SKIPPED
 from tautolog.web import MOST_CONNECTIONS
 
@@ -92,6 +95,18 @@ def test_health_checks_pass_beside_silent_and_invalid_peers(served, url):
         silent[-1].sendall(b"\xff\x00 nonsense\r\n\r\n")
         assert [get(url + path)[0] for path in ("/health", "/ready", "/other")] == [200, 200, 404]
     assert "Traceback" not in served.log_text()
+
+
+@pytest.mark.parametrize(("started", "expected"), [(False, ["200", "503"]), (True, ["503", "503"])])
+def test_blocked_event_loop_is_healthy_only_during_the_start(monkeypatch, started, expected):
+    async def statuses():
+        application, found = monitor.Monitor(Mock(), Mock(started=started), Mock()), []
+        for path in ("/health", "/ready"):
+            application({"PATH_INFO": path}, lambda status, _: found.append(status[:3]))
+        return found
+
+    monkeypatch.setattr(monitor, "ANSWER_S", 0)
+    assert asyncio.run(statuses()) == expected
 
 
 def test_log_lines_are_json_and_name_slow_requests(served):

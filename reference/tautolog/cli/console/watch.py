@@ -1,7 +1,7 @@
 """Reads the cluster in one thread, and keeps the last hour of rates and lags in memory.
 
 All visitors get the same reading, so their number does not change the load on the cluster. A large cluster is read less often, and
-so is a cluster without a visitor.
+so is a cluster without a visitor, or one that refuses the console.
 """
 
 from __future__ import annotations
@@ -73,7 +73,8 @@ class Watch:
             except Exception as error:  # noqa: BLE001  # the page shows it, and the console continues
                 _log.exception("the console cannot read the cluster")
                 self._failed(f"this is a bug in tautolog: {error!r}")
-            pause = min(max(SECONDS, 20 * (time.thread_time() - began)), LONGEST_SECONDS)
+            wanted = 2 * pause if self.failure else 20 * (time.thread_time() - began)
+            pause = min(max(SECONDS, wanted), LONGEST_SECONDS)
 
     def _failed(self, reason: str) -> None:
         if reason != self.failure:

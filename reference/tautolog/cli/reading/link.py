@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from types import SimpleNamespace
 from typing import Any, Final
 
@@ -38,8 +38,17 @@ class Unsupported(Unanswered):
 @contextmanager
 def connect(cluster: Cluster, answer_ms: int = ANSWER_MS) -> Iterator[Link]:
     """Open a link, and close it at the end. `answer_ms` is the timeout for each answer."""
-    with cluster.admin(request_timeout_ms=answer_ms, reconnect_backoff_max_ms=BACKOFF_MS) as admin:
-        yield Link(cluster, admin)
+    with ExitStack() as stack:
+
+        def network(**config: Any) -> Any:
+            """An admin client that cannot connect does not end its thread and its sockets, so they are closed here."""
+            from kafka.net.compat import KafkaNetClient
+
+            return stack.enter_context(closing(KafkaNetClient(**config)))
+
+        with cluster.admin(request_timeout_ms=answer_ms, kafka_client=network) as admin:
+            stack.pop_all()
+            yield Link(cluster, admin)
 
 
 class Link:
@@ -53,6 +62,7 @@ class Link:
         self.cluster = cluster
         self.silent: set[int] = set()
         self._manager = admin._manager  # noqa: SLF001  # see the docstring of the module
+        self._manager.config["reconnect_backoff_max_ms"] = BACKOFF_MS
         for name in ("socket_connection_setup_timeout_ms", "socket_connection_setup_timeout_max_ms"):
             self._manager.config[name] = admin.config["request_timeout_ms"]
 
