@@ -43,6 +43,8 @@ def measure(brokers: list[Tautolog], times: dict[str, list[list[float]]]) -> Non
     for number, (title, (size, together, ahead, requests)) in enumerate(LOADS.items()):
         with ExitStack() as stack:
             clients = [stack.enter_context(broker.connect(f"load-{number}", size, together)) for broker in brokers]
+            for client in clients:
+                client.produce(ahead, count=200 * together)  # a broker samples requests only after some time
             for _ in range(TURNS):
                 turn = [0.0] * len(brokers)
                 for index in random.sample(range(len(brokers)), len(brokers)):

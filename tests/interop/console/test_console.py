@@ -4,13 +4,14 @@ import json
 import os
 import signal
 import socket
+import threading
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 from rich.console import Console
 
-from support.observed import ATTACK, ask, console_url, get, metrics_urls, scrape
+from support.observed import ATTACK, DEAD, ask, console_url, get, metrics_urls, scrape
 from support.raw_client import RawClient
 from support.served import wait_for
 from tautolog.cli import top
@@ -19,7 +20,7 @@ from tautolog.cli.console.application import Application
 from tautolog.cli.console.watch import Watch
 from tautolog.cli.main import tautolog
 from tautolog.cli.reading.overview import Reader
-from tautolog.cli.remote import Cluster
+from tautolog.cli.remote import Cluster, Failed
 from tautolog.core.records.record import records
 from tautolog.web import WebServer
 
@@ -102,6 +103,47 @@ def test_search_creates_no_topic(served, url):
 def test_only_the_files_of_the_page_are_served(url):
     assert "default-src 'none'" in get(url)[2]["Content-Security-Policy"]
     assert get(f"{url}../access.py")[0] == 404
+
+
+@pytest.mark.nightly
+def test_console_has_only_the_permissions_of_its_login(serve, tmp_path, monkeypatch):
+    for user in ("admin", "viewer"):
+        text = f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username={user}\nsasl.password=secret"
+        (tmp_path / user).write_text(text, "utf-8")
+    settings = {
+        "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.jaas.config": 'PlainLoginModule required user_admin="secret" user_viewer="secret";',
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:admin",
+    }
+    arguments = ("--console=127.0.0.1:0", "--console-write", f"--console-config={tmp_path / 'viewer'}")
+    broker = serve(settings, arguments=(*arguments, "--metrics=127.0.0.1:0"))
+    admin = CliRunner(env={"TAUTOLOG_BOOTSTRAP": broker.bootstrap, "TAUTOLOG_COMMAND_CONFIG": str(tmp_path / "admin")})
+    letter = json.dumps({"value": "v", "headers": {name: value.decode() for name, value in DEAD}})
+    for line in (
+        *(f"produce {topic} --json" for topic in ("dead", "returned", "hidden")),
+        "group reset g --topic hidden --to earliest",
+        "acl add viewer --operation read --topic dead",
+        "acl add viewer --operation describe --topic returned",
+    ):
+        assert admin.invoke(tautolog, line, input=letter).exit_code == 0
+    wait_for(lambda: scrape(metrics_urls(broker)[0]).get(("kafka_consumergroup_lag", "g", "0", "hidden")) == 1)
+    url = console_url(broker)
+    assert ask(url.partition("#")[0], "state")[0] == 401
+    assert len(ask(url, "records", topic="dead")[1]["records"]) == 1
+    for topic in ("returned", "hidden"):
+        assert "TOPIC_AUTHORIZATION_FAILED" in ask(url, "records", topic=topic)[1]["error"]
+    status, answer = ask(url, "redrive", topic="dead", places=[[0, 0]])
+    assert status == 502, answer
+    wait_for(
+        lambda: [t["topic"] for t in ask(url, "state")[1].get("reading", {}).get("topics", ())] == ["dead", "returned"]
+    )
+    threads = set(threading.enumerate())
+    monkeypatch.setattr("tautolog.cli.remote.ANSWER_SECONDS", 1)
+    with pytest.raises(Failed):
+        Reader(Cluster(broker.bootstrap, {})).read()
+    assert set(threading.enumerate()) <= threads
 
 
 def children(pid):
