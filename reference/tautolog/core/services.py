@@ -25,7 +25,7 @@ from tautolog.core.metadata import features
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.listed import Listed
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.node import CONTROLLERS, Answer, Disconnect, Durable, Outcome, Peer, Request
+from tautolog.core.node import CONTROLLERS, Answer, Disconnect, Durable, Failure, FailureKind, Outcome, Peer, Request
 from tautolog.core.partition.fetches import Fetches
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.ports import Chance, Storage
@@ -165,6 +165,8 @@ class Services(Runtime):
             if isinstance(outcome, Answer) and isinstance(outcome.message, Message):
                 answer = outcome.message if finish is None else finish(outcome.message)
                 self.channel.caught_up(partial(self.reply, request.token, answer, Durable.NOTHING))
+            elif isinstance(outcome, Failure) and outcome.kind is FailureKind.UNSUPPORTED:
+                self.outbox.append(Disconnect(client, "the active controller is too old for this request"))
             else:
                 self.outbox.append(Disconnect(client, "no controller has answered in time"))
 

@@ -11,6 +11,10 @@ import pytest
 from support.command import command
 from support.raw_client import RawClient
 from support.served import TIMEOUT_S, Program, Served, wait_for
+from tautolog.core.messages.alter_user_scram_credentials import (
+    AlterUserScramCredentialsRequest,
+    ScramCredentialUpsertion,
+)
 from tautolog.core.messages.metadata import MetadataRequest
 from tautolog.net.proxy import reserve
 
@@ -70,6 +74,13 @@ def wait_for_work(broker, history):
         )
 
 
+def add_user(broker):
+    """Ask for a change that the previous version cannot read."""
+    user = ScramCredentialUpsertion("alice", 1, 4096, b"salt", bytes(32))
+    with RawClient(broker.address) as client:
+        return client.ask(51, 0, AlterUserScramCredentialsRequest([], [user])).results[0]
+
+
 def test_rolling_upgrade_loses_nothing(brokers, tmp_path):
     history, bootstrap = tmp_path / "history.jsonl", ",".join(broker.bootstrap for broker in brokers)
     options = ["--bootstrap", bootstrap, "--out", history, "--seconds", "3600", "--rate", "100", "--json"]
@@ -77,13 +88,17 @@ def test_rolling_upgrade_loses_nothing(brokers, tmp_path):
         wait_for(history.exists)
         wait_for_work(brokers[0], history)
         for upgraded in brokers:
+            if upgraded is brokers[-1]:  # it restarted last, so a new broker is the controller
+                assert "needs a newer Tautolog on broker 3" in add_user(brokers[0]).error_message
             upgraded.program = TAUTOLOG
+            upgraded.settings["allow.anonymous.listeners"] = "PLAINTEXT,CONTROLLER"
             # All brokers restart in each mix, so that both versions lead and follow.
             for broker in brokers if upgraded is not brokers[-1] else [upgraded]:
                 assert broker.stop() == 0
                 wait_for_work(broker.start(), history)
                 topic = f"topic-{upgraded.port}-{broker.port}"
                 assert command("topic", "create", topic, "--bootstrap", broker.bootstrap)[0] == 0
+        assert add_user(brokers[0]).error_code == 0
         record.terminate()
         result = json.loads(record.communicate(timeout=TIMEOUT_S)[0])
     assert (record.returncode, result["counts"]["unknown"]) == (0, 0), result
