@@ -54,6 +54,10 @@ GUARANTEES: dict[str, str] = {
     "effect-applied-twice": "an effect is applied once",
     "duplicates-beyond-window": "after a failure, only records that were in flight are processed again",
     "order-per-key": "records with the same key are processed in order",
+    # share groups
+    "redelivered": "a share group does not get a record again after it has accepted or rejected it",
+    "beyond-delivery-limit": "no delivery count is above the limit of the share group",
+    "unfinished": "a share group gets a record until it accepts or rejects it, or until the delivery limit",
 }
 """Class -> the guarantee, without a full stop."""
 

@@ -152,6 +152,11 @@ OTHERS: dict[str, list[Other]] = {
             "UNKNOWN_TOPIC_ID for this topic",
             "UNKNOWN_SERVER_ERROR for this request and all later ones of the session",
         ),
+        Other(
+            "The dead-letter topic is not available",
+            "tries until the dead letter is written; the start offset waits",
+            "tries at most five times, and then archives the record without a dead letter",
+        ),
         Other("ShareFetch with an unknown acquire mode", "acquires whole batches", "UNKNOWN_SERVER_ERROR"),
     ],
     "Administration": [

@@ -16,7 +16,7 @@ SHORT = attrs.evolve(FULL, seconds=5, faults=(), durable_faults=())
 
 def test_rebalances_hold():
     result = run_seed(1, SHORT)
-    assert result.outcome is Outcome.HOLDS, result.replay
+    assert result.outcome is Outcome.HOLDS, result.verdict.reason
 
 
 def test_second_owner_is_found_without_the_protection():
@@ -26,7 +26,7 @@ def test_second_owner_is_found_without_the_protection():
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("first", range(0, 500, 50))
-def test_five_hundred_seeds_hold(first):
+@pytest.mark.parametrize("first", range(0, 2000, 50))
+def test_two_thousand_seeds_hold(first):
     results = [run_seed(seed, FULL) for seed in range(first, first + 50)]
-    assert [result.replay for result in results if result.outcome is not Outcome.HOLDS] == []
+    assert [result.seed for result in results if result.outcome is not Outcome.HOLDS] == []

@@ -12,11 +12,8 @@ from tautolog.campaign.plans import KNOWN_BUGS, first_violated, known_bug, run_p
 from tautolog.core.protections import Protection
 from tautolog.sim.plan import read
 from tautolog_checkers import Outcome
-from tautolog_spec.bugs import BUGS
 
-WITHOUT_CLIENTS = {bug.fix.name for bug in BUGS if bug.model == "share"}
-"""The simulator has no members of share groups. `tests/properties/share/` shows these bugs."""
-PLANNED = sorted(set(Protection) - WITHOUT_CLIENTS)
+PLANNED = sorted(Protection)
 MENDED = sorted((Path(__file__).parent / "mended").glob("*.json"))
 
 

@@ -123,6 +123,6 @@ def test_one_seed_holds_and_tests_something():
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("first", range(0, 1000, 50))
-def test_thousand_seeds_hold(first):
+@pytest.mark.parametrize("first", range(0, 2000, 50))
+def test_two_thousand_seeds_hold(first):
     assert failures(range(first, first + 50)) == []

@@ -36,7 +36,7 @@ JEPSEN: tuple[str, ...] = (
 )
 """The classes of Jepsen's kafka workload."""
 
-ALWAYS: tuple[str, ...] = ("phantom-read", "corrupt-payload")
+ALWAYS: tuple[str, ...] = ("phantom-read", "corrupt-payload", "redelivered", "beyond-delivery-limit", "unfinished")
 """Further classes that are forbidden by default."""
 
 DECLARED: tuple[str, ...] = (

@@ -5,6 +5,8 @@
 * `assigned`: [key, …], with "group", "generation" and "member": the partitions that a member owns afterwards.
 * `process` and `dead-letter`: [key, offset] or [key, offset, value], with "group" and "order-key".
 * `effect`: the id of a change outside of Kafka.
+* `share-fetch`: {key: [[offset, value, delivery count], …]}, with "group", "broker" and "delivery-limit".
+* `share-acknowledge`: {key: [[offset, answer], …]}, with "group" and "broker".
 
 Sends can have "producer-id", "epoch" and "sequence". Polls can have "last-stable-offset" and "high-watermark".
 """
@@ -21,7 +23,9 @@ from tautolog_checkers.history.values import freeze
 NEVER = 1 << 62
 """The position of a completion that is missing."""
 
-WORKER = ("commit", "committed", "assigned", "process", "dead-letter", "effect")
+SHARE = ("share-fetch", "share-acknowledge")
+WORKER = ("commit", "committed", "assigned", "process", "dead-letter", "effect", *SHARE)
+_ANSWERS = ("accept", "release", "reject", "renew")
 
 
 class WorkerEvent:
@@ -31,16 +35,17 @@ class WorkerEvent:
         f: its function.
         index, process, type: the index of its invocation, its client, and the type of its completion.
         call, ret: its positions in the history.
-        entries: (key, offset) pairs. For `assigned` the offset is None, for `effect` the key is the id.
-        group, generation, order_key: fields of the events, or None.
+        entries: (key, offset) pairs. For `assigned` and in share groups the offset is None, for `effect` the key is the id.
+        records: in share groups, each row of the value, with its key in front.
+        group, generation, order_key, broker, delivery_limit: fields of the events, or None.
         member: the member of the group; by default the process.
         producer, epoch: of the transaction, or None.
 
     """
 
     __slots__ = (
-        "call", "entries", "epoch", "f", "generation", "group", "index", "member", "order_key", "process", "producer", "ret",
-        "type",
+        "broker", "call", "delivery_limit", "entries", "epoch", "f", "generation", "group", "index", "member", "order_key",
+        "process", "producer", "records", "ret", "type",
     )  # fmt: skip
 
     def __init__(self, operation: Operation, key_of: Callable[[Any], Any]) -> None:
@@ -58,6 +63,9 @@ class WorkerEvent:
         self.member = fields.get("member", self.process)
         self.producer, self.epoch = producer_of(fields)
         self.order_key = freeze(fields.get("order-key"))
+        self.broker = fields.get("broker")
+        self.delivery_limit = _number(fields.get("delivery-limit"))
+        self.records = _records(event, key_of) if self.f in SHARE else ()
         self.entries = _entries(event, key_of)
 
 
@@ -74,6 +82,22 @@ def _number(value: Any) -> int | None:
     return value if type(value) is int and value >= 0 else None
 
 
+def _records(event: Event, key_of: Callable[[Any], Any]) -> tuple[tuple[Any, ...], ...]:
+    """The rows of an operation of a share group. Raises `ValueError` with the expected shape."""
+    fetch = event.f == "share-fetch"
+
+    def valid(row: Any) -> bool:
+        if not isinstance(row, list | tuple) or len(row) != (3 if fetch else 2) or type(row[0]) is not int:
+            return False
+        return type(row[2]) is int if fetch else row[1] in _ANSWERS
+
+    if not isinstance(event.value, dict) or not all(
+        isinstance(rows, list | tuple) and all(map(valid, rows)) for rows in event.value.values()
+    ):
+        raise ValueError(f"{{key: [[offset, {'value, delivery count' if fetch else '|'.join(_ANSWERS)}], …]}}")
+    return tuple((key_of(key), *map(freeze, row)) for key, rows in event.value.items() for row in rows)
+
+
 def _entries(event: Event, key_of: Callable[[Any], Any]) -> list[tuple[Any, int | None]]:
     """The (key, offset) pairs of a value.
 
@@ -84,6 +108,8 @@ def _entries(event: Event, key_of: Callable[[Any], Any]) -> list[tuple[Any, int 
     f, value = event.f, event.value
     if f == "effect":
         return [(freeze(value), None)]
+    if f in SHARE:
+        return [(key_of(key), None) for key in value]
     if f == "assigned":
         if not isinstance(value, list | tuple):
             raise ValueError("a list of keys")

@@ -56,6 +56,8 @@ class SharedState:
         """The end offset of each partition, from the final read."""
         self.copies: dict[int, tuple[str, int]] = {}
         """Value of a copy -> the partition and the offset of the copied record."""
+        self.accepted: set[tuple[int, int]] = set()
+        """The partition and the offset of each record that a member of the share group has accepted."""
 
     def partitions(self) -> list[TopicPartition]:
         """All partitions of the workload."""

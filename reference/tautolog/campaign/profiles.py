@@ -45,9 +45,9 @@ class Profile:
     transactions: bool = False
     """Whether some clients use transactions. Then all consumers read only committed records."""
     group_protocol: str = "classic"
-    """The protocol of the consumer groups: `classic` or `consumer` (KIP-848)."""
+    """The protocol of the groups: `classic`, `consumer` (KIP-848) or `share` (KIP-932)."""
     small: bool = False
-    """Whether the only clients are a producer and a group of two members, which send and poll about twice a second."""
+    """Whether the only clients are a producer and one small group, which send and poll about twice a second."""
     victims: str = ""
     """Faults strike only clients whose names begin with this text."""
 
@@ -111,6 +111,16 @@ PROFILES: Final = {
             (*NETWORK, *PROCESS, *CLIENT),
             brokers=3,
             group_protocol="consumer",
+        ),
+        Profile(
+            "share-groups",
+            "three brokers, and a share group whose members compete for records; all faults",
+            (*_ALL, "rolling-restart"),
+            POWER + SYNC,
+            brokers=3,
+            seconds=12,
+            group_protocol="share",
+            small=True,
         ),
         Profile(
             "control-unsynced",

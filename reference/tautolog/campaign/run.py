@@ -17,16 +17,19 @@ from typing import Any, Final
 import attrs
 
 from tautolog import __version__
+from tautolog.campaign import sharing
 from tautolog.campaign.applications import FinalReader, MemberApplication, SharedState
 from tautolog.campaign.faults import Nemesis, draw_plan
 from tautolog.campaign.invariants import BrokenInvariant, Invariants
 from tautolog.campaign.profiles import Profile
 from tautolog.campaign.recorder import Recorder
 from tautolog.campaign.step_invariants import with_checked_steps
+from tautolog.campaign.traces.share import ShareTrace
 from tautolog.campaign.traces.traces import Traces
 from tautolog.campaign.transactional import COPIED, CopyingApplication
 from tautolog.campaign.workload import Participants
 from tautolog.core.broker import Broker
+from tautolog.core.configs.definitions import Resource
 from tautolog.core.protections import Protection
 from tautolog.core.situations import Situation
 from tautolog.net.node import Fsync
@@ -124,7 +127,9 @@ class Run:
         )
         self.world = World(choices)
         self.recorder = Recorder(lambda: self.world.now_ns)
-        self.shared = SharedState(self.recorder, dict(TOPICS))
+        self.shared = SharedState(self.recorder, dict(sharing.TOPICS if profile.group_protocol == "share" else TOPICS))
+        self._share = ShareTrace(lambda: self.world.now_ns, make_broker)
+        make_broker = self._share.make_broker
         self._traces = Traces(lambda: self.world.now_ns, make_broker, next(iter(TOPICS))) if traced or models else None
         if self._traces is not None:
             make_broker = self._traces.make_broker
@@ -170,6 +175,7 @@ class Run:
                 self._check_invariants()
             self._safety_phase()
             self._quiet_phase()
+            self._check_shared_records()
             for model in self._models:
                 self._conform(model)
         except NodeFailed as failure:
@@ -192,13 +198,17 @@ class Run:
         process = self.world.add_client("setup", make)
         process.start()
         configs = self.participants.topic_configs()
-        for topic, partitions in TOPICS.items():
+        for topic, partitions in self.shared.topics.items():
             process.act(lambda now, t=topic, n=partitions: process.node.create_topic(now, t, n, configs))
+        shares = self.profile.group_protocol == "share"
+        if shares:
+            of_group = sharing.group_configs(self.world.choices.stream("workload"))
+            process.act(lambda now: process.node.alter_config(now, sharing.GROUP, of_group, Resource.GROUP))
         made: list[Any] = []
 
         def ready() -> bool:
             made.extend(process.node.take())
-            return len(made) == len(TOPICS)
+            return len(made) == len(self.shared.topics) + shares
 
         if not self.world.run_for(60_000, ready) or any(result.error for result in made):
             raise NodeFailed(self.brokers[0], RuntimeError(f"the workload's topics were not made: {made}"))
@@ -233,6 +243,12 @@ class Run:
         except BrokenInvariant as error:
             raise NodeFailed(self.brokers[error.node_id - 1], error) from error
         self.world.scheduler.after(CHECK_MS * MILLISECOND, self._check_invariants)
+
+    def _check_shared_records(self) -> None:
+        try:
+            self._share.check()
+        except BrokenInvariant as error:
+            raise NodeFailed(self.brokers[error.node_id - 1], error) from error
 
     def _conform(self, model: str) -> None:
         """Check that the brokers' steps are steps of a model."""
@@ -335,6 +351,8 @@ class Run:
     def _groups_rest(self) -> list[str]:
         """The groups that have not finished. A group has finished if all partitions are read to their ends and committed."""
         waiting: list[str] = []
+        if self.participants.share_members:
+            waiting += sharing.unfinished([one.node for one in self.participants.brokers if one.node], self.shared)
         groups: dict[str, list[MemberApplication]] = {}
         for process in self.participants.members:
             groups.setdefault(process.node.group, []).append(process.node)
@@ -385,7 +403,7 @@ class Run:
                 },
                 digest=digest,
             ),
-            traces={} if self._traces is None else self._traces.files(),
+            traces={} if self._traces is None else self._traces.files(share=self._share.document()),
         )
 
 

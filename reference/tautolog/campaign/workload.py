@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 
+from tautolog.campaign import sharing
 from tautolog.campaign.applications import (
     COPIERS,
     AdminApplication,
@@ -31,6 +32,7 @@ from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.link import SPOKEN
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.clients.producer import Producer
+from tautolog.sim.clients.share_consumer import ShareConsumer
 from tautolog.sim.clients.transactions import TransactionalProducer
 from tautolog.sim.cluster import PORT, add_brokers
 from tautolog.sim.world import World
@@ -80,6 +82,7 @@ class Participants:
         self.brokers = add_brokers(world, names, self.settings, fsync, make_broker)
         self.senders: list[ClientProcess] = []
         self.members: list[ClientProcess] = []
+        self.share_members: list[ClientProcess] = []
         self.others: list[ClientProcess] = []
         self._wanted: Collection[str] | None = None
         self._fixed = members or {}
@@ -89,11 +92,13 @@ class Participants:
     @property
     def clients(self) -> list[ClientProcess]:
         """Every client process of the workload."""
-        return self.senders + self.members + self.others
+        return self.senders + self.members + self.share_members + self.others
 
     def _broker_settings(self) -> dict[str, str]:
         stream = self._stream
         sessions = _SHORT_SESSIONS if self.profile.group_protocol == "consumer" else {}
+        if self.profile.group_protocol == "share":
+            sessions = sharing.broker_settings(stream, self.profile.brokers)
         return sessions | {
             "group.initial.rebalance.delay.ms": str(stream.pick([0, 500, 3000])),
             "group.min.session.timeout.ms": "1000",
@@ -115,6 +120,11 @@ class Participants:
         self._wanted = wanted
         if self.profile.transactions:
             self._populate_transactions()
+            return
+        if self.profile.group_protocol == "share":
+            self._add(self.senders, "producer-1", self._sender(0))
+            for number in range(stream.between(3, 4)):
+                self._add(self.share_members, f"worker-{number + 1}", self._share_member())
             return
         if self.profile.small:
             self._add(self.senders, "producer-1", self._sender(0))
@@ -319,6 +329,22 @@ class Participants:
             own = self._app_stream(process)
             client = Consumer(own, bootstrap=self.bootstrap, client_id=process.host, **options)
             return MemberApplication(client, self.shared, own, process.host, habits)
+
+        return make
+
+    def _share_member(self) -> Make:
+        options: dict[str, Any] = {
+            "group_id": sharing.GROUP,
+            "topic": sharing.TOPIC,
+            "max_records": self._stream.pick([3, 1, 500]),
+            "strict": self._stream.happens(500_000),
+            "request_timeout_ms": self._stream.between(2000, 6000),
+        }
+
+        def make(process: ClientProcess) -> Application:
+            own = self._app_stream(process)
+            client = ShareConsumer(own, bootstrap=self.bootstrap, client_id=process.host, **options)
+            return sharing.SharingApplication(client, self.shared, own, process.host, int(self.settings[sharing.LIMIT]))
 
         return make
 

@@ -251,7 +251,7 @@ def redrive(
     """
     if everything == (selected.offset is not None or bool(selected.filters)):
         raise Usage("say which dead letters to redrive: give --offset or --filter, or else --all")
-    found = selected.read(cluster, topic)
+    found = _with_message(selected.read(cluster, topic))
     if dry_run:
         for letter in found:
             click.echo(letter.json() if as_json else f"{letter.place} would go to {letter.source}:{letter.partition}")
@@ -279,6 +279,18 @@ def send_back(
         for source in sources.values():
             source.sender.finish()
     return {name: source.sender.done for name, source in sources.items()}
+
+
+def _with_message(letters: Iterator[DeadLetter]) -> Iterator[DeadLetter]:
+    """Leave out the dead letters of share groups that have only headers."""
+    for letter in letters:
+        if (letter.id, letter.record.key, letter.record.value) == (None, None, None):
+            source = f"{letter.source}:{letter.partition}:{letter.offset}"
+            click.echo(
+                f"{letter.place} is not sent, because it has no copy of its message; read it at {source}", err=True
+            )
+        else:
+            yield letter
 
 
 def _at_rate(letters: Iterator[DeadLetter], rate: float | None) -> Iterator[DeadLetter]:

@@ -110,7 +110,7 @@ class Totals:
 @click.option(
     "--profile",
     metavar="NAME",
-    help="Workload and faults. 'list' prints all profiles.  [default: default; with --without: cluster or transactions]",
+    help="Workload and faults. 'list' prints all profiles.  [default: default; with --without: one that can show the bug]",
 )
 @click.option(
     "--fsync",
@@ -220,8 +220,6 @@ def _check_protections(without: tuple[str, ...]) -> None:
         if name not in Protection.__members__:
             problem = "there is no such fix" if bug is None else "only the models can switch off this fix"
             raise Usage(f"--without {name}: {problem}; '--without list' prints those of the broker")
-        if bug is not None and bug.model == "share":
-            raise Usage(f"--without {name}: the simulator has no members of share groups yet")
 
 
 def _default_profile(without: tuple[str, ...]) -> str:
@@ -231,6 +229,8 @@ def _default_profile(without: tuple[str, ...]) -> str:
     bugs = [bug for bug in map(find_bug, without) if bug is not None]
     if any(bug.model.startswith("transactions") for bug in bugs):
         return "transactions"
+    if any(bug.model == "share" for bug in bugs):
+        return "share-groups"
     return "cluster" if without else "default"
 
 

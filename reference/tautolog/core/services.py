@@ -38,7 +38,9 @@ from tautolog.core.quorum.voters import Voters
 from tautolog.core.quotas import Quotas
 from tautolog.core.runtime import Runtime
 from tautolog.core.share.coordinator import ShareCoordinator
+from tautolog.core.share.dead_letters import DeadLetters
 from tautolog.core.share.fetches import ShareFetches
+from tautolog.core.share.leader import ShareLeader
 from tautolog.core.situations import Situation
 from tautolog.core.topic_creation import TopicCreation
 from tautolog.core.transactions.coordinator import TransactionCoordinator
@@ -123,9 +125,13 @@ class Services(Runtime):
             self, self.metadata, config, self.replicas, others, self.producer_ids
         )
         self.share_coordinator = ShareCoordinator(self, self.metadata, config, self.replicas)
-        self.share_fetches = ShareFetches(self, self.metadata, config, self.replicas, others, self.quotas)
+        self.share_fetches = ShareFetches(self, self.metadata, config, self._share_leader(others), self.quotas)
         self.listed = Listed(self, self.metadata)
         self._subscribe()
+
+    def _share_leader(self, others: BrokerChannel) -> ShareLeader:
+        dead_letters = DeadLetters(self, self.metadata, self.config, others, self.topic_creation)
+        return ShareLeader(self, self.metadata, self.config, self.replicas, others, dead_letters)
 
     def _subscribe(self) -> None:
         """Tell the parts about each change of the metadata, in this order."""

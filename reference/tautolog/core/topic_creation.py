@@ -6,7 +6,7 @@ the topic, or the error.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, TypeAlias, cast
 
@@ -38,8 +38,8 @@ class TopicCreation:
         self._metadata = metadata
         self._config = config
 
-    def create(self, wanted: Sequence[str], then: Then) -> None:
-        """Create the topics that do not exist.
+    def create(self, wanted: Sequence[str], then: Then, configs: Mapping[str, str] | None = None) -> None:
+        """Create the topics that do not exist, with these configs.
 
         `then` gets an error code for each name; NONE means that the topic exists now.
         """
@@ -48,6 +48,8 @@ class TopicCreation:
             then(dict.fromkeys(wanted, ErrorCode.NONE))
             return
         body = CreateTopicsRequest([self._topic(name) for name in missing], TIMEOUT_MS)
+        for topic in body.topics:
+            topic.configs += [CreatableTopicConfig(*item) for item in (configs or {}).items()]
         created = partial(self._created, then, wanted)
         self._channel.send(*CREATE_TOPICS, body, created, timeout_ms=TIMEOUT_MS, client=ITSELF)
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from conformance.batches import batch
+from conformance.batches import NOW, batch
 from conformance.conversations.configs import GROUP, change
 from conformance.conversations.producing import produce
 from conformance.conversations.transactions import Producer
@@ -20,7 +20,9 @@ from tautolog.core.messages import share_acknowledge as acknowledging
 from tautolog.core.messages import share_fetch as fetching
 from tautolog.core.messages import write_share_group_state as writing
 from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.core.records.record import Record, build, records
 
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
 Batch = tuple[int, int, list[int]]
@@ -388,3 +390,69 @@ def share_coordinators_found(talk: Talk) -> None:
     talk.ask(FindCoordinatorRequest(key_type=2, coordinator_keys=keys), 6)
     talk.ask(FindCoordinatorRequest(key_type=3, coordinator_keys=keys[:1]), 6)
     talk.ask(FindCoordinatorRequest(key_type=2, coordinator_keys=keys[:1]), 5)
+
+
+def dead_letter_topic(talk: Talk, suffix: str, partitions: int = 1, enabled: str = "true", **configs: str) -> str:
+    """Create a topic whose name has the prefix of dead-letter topics."""
+    own, talk.name = talk.name, f"dlq.{talk.name}"
+    topic = talk.topic(suffix, partitions, errors_deadletterqueue_group_enable=enabled, **configs)
+    talk.name = own
+    return topic
+
+
+def note_dead_letters(group: Group, topic: str, last_offset: int) -> None:
+    """Wait until the records up to this offset are finished. Then note all dead letters."""
+    talk = group.talk
+    state = reading.ReadShareGroupStateRequest(
+        group.name, [reading.ReadStateData(group.topic_id, [reading.PartitionData(0, 0)])]
+    )
+
+    def finished(answer: Any) -> bool:
+        part = answer.results[0].partitions[0]
+        end = max([part.start_offset, *(one.last_offset + 1 for one in part.state_batches)])
+        return end > last_offset and all(one.delivery_state in {2, 4} for one in part.state_batches)
+
+    talk.until(lambda: talk.quietly(state, 0, "coordinator"), finished)
+    wanted = FetchTopic(topic, partitions=[FetchPartition(0, fetch_offset=0, partition_max_bytes=1 << 20)])
+    part = talk.quietly(FetchRequest(topics=[wanted]), 12, "setup").responses[0].partitions[0]
+    letters = [[list(map(list, one.headers)), one.key, one.value] for one in records(part.records or b"")]
+    talk.note(topic, [part.error_code, *sorted(letters)])
+
+
+@conversation
+def share_dead_letters(talk: Talk) -> None:
+    """Rejected records get dead letters (KIP-1191). So do records whose last delivery ends with a release or with the session."""
+    topic = talk.topic()
+    produce(talk, topic, bytes(build([Record(0, NOW, b"k", b"%d" % n, [("own", b"h")]) for n in range(6)])))
+    for copies in ("true", "false"):
+        letters = dead_letter_topic(talk, copies, partitions=2)
+        configs = {"errors_deadletterqueue_topic_name": letters, "errors_deadletterqueue_copy_record_enable": copies}
+        group = Group(talk, topic, 0, copies, share_delivery_count_limit="2", **configs)
+        member = Member(group, copies)
+        member.fetch()
+        member.answer((0, 2, [ACCEPT, REJECT, GAP]), (3, 5, [RELEASE]))
+        member.fetch()
+        member.answer((3, 4, [REJECT, RELEASE]), epoch=-1)
+        note_dead_letters(group, letters, 5)
+
+
+@conversation
+def share_dead_letters_refused(talk: Talk) -> None:
+    """A record is archived without a dead letter if the topic does not allow one."""
+    topic = talk.topic()
+    produce(talk, topic, batch(b"x" * 2000))
+    names = [
+        dead_letter_topic(talk, "disabled", enabled="false"),
+        talk.topic("without-prefix", errors_deadletterqueue_group_enable="true"),
+        "dlq.missing",
+        dead_letter_topic(talk, "compacted", cleanup_policy="compact"),
+        dead_letter_topic(talk, "small", max_message_bytes="1000"),
+    ]
+    for number, name in enumerate(names):
+        configs = {"errors_deadletterqueue_topic_name": name, "errors_deadletterqueue_copy_record_enable": "true"}
+        member = Member(Group(talk, topic, 0, str(number), **configs), str(number))
+        talk.quietly(member.request(), 2, member.who)
+        member.answer((0, 0, [REJECT]))
+        note_dead_letters(member.group, name, 0)
+    for name in ("__internal", "dlq.not valid", ""):
+        change(talk, GROUP, talk.group(), ("errors.deadletterqueue.topic.name", 0, name))

@@ -58,16 +58,18 @@ def test_inbox(serve, tmp_path):
 
 def test_topic_as_a_queue(serve, tmp_path):
     broker, page = serve(), "docs/how-to/use-a-topic-as-a-queue.md"
-    create, work = (
+    create, dead, work = (
         python_example(page, word).replace("127.0.0.1:9092", broker.bootstrap)
-        for word in ("AdminClient", "ShareConsumer")
+        for word in ("AdminClient", "dlq.jobs", "ShareConsumer")
     )
-    subprocess.run([sys.executable, "-c", create], cwd=tmp_path, check=True, timeout=TIMEOUT_S)
+    subprocess.run([sys.executable, "-c", create + dead], cwd=tmp_path, check=True, timeout=TIMEOUT_S)
     environment = {**os.environ, "TAUTOLOG_BOOTSTRAP": broker.bootstrap}
     produce = [sys.executable, "-m", "tautolog", "produce", "jobs"]
     subprocess.run(produce, env=environment, input=b"21\nhello\n", check=True, timeout=TIMEOUT_S)
     with Program([sys.executable, "-u", "-c", work], cwd=tmp_path, stdout=subprocess.PIPE) as worker:
         assert sorted(worker.stdout.readline() for _ in range(2)) == [b"42\n", b"not a number\n"]
+        consume = [sys.executable, "-m", "tautolog", "consume", "dlq.jobs", "--follow", "--max", "1"]
+        assert subprocess.check_output(consume, env=environment, timeout=TIMEOUT_S) == b"hello\n"
         worker.terminate()
 
 

@@ -130,8 +130,6 @@ def test_fix_that_the_broker_does_not_have_is_refused_in_one_sentence(name, prob
     with pytest.raises(Usage) as refused:
         simulate.main(["--without", name], standalone_mode=False)
     assert refused.value.message == f"--without {name}: {problem}; '--without list' prints those of the broker"
-    with pytest.raises(Usage, match="no members of share groups"):
-        simulate.main(["--without", "KAFKA_19972_SESSION_COUNTS"], standalone_mode=False)
     said = run([], "--without", "list")[1]
     assert [line.split(":")[0] for line in said.splitlines()] == list(Protection)
 

@@ -151,6 +151,51 @@ def test_impossible_state_is_refused(shares, start_offset, batch):
     assert ShareMember(shares, "m1").fetch() == [(0, b"a", 1), (1, b"b", 1), (2, b"c", 1)]
 
 
+def test_late_write_does_not_undo_confirmed_acknowledgements(shares):
+    member = ShareMember(shares, "m1")
+    member.fetch()
+    assert (member.accept(0, 0), member.accept(2, 2)) == (0, 0)
+    late = writing.PartitionData(0, 0, 0, 0, 0, [writing.StateBatch(0, 2, RecordState.AVAILABLE, 1)])
+    shares.world.ask(writing.WriteShareGroupStateRequest(GROUP, [writing.WriteStateData(shares.topic_id, [late])]), 1)
+    shares.world.restart()
+    assert ShareMember(shares, "m2").fetch() == [(1, b"b", 2)]
+
+
+def test_confirmed_acknowledgement_below_the_start_offset_survives_a_crash():
+    world = WholeBroker(share_coordinator_state_topic_num_partitions=1, group_share_delivery_count_limit=2)
+    shares = ShareWorld(world)
+    shares.produce(b"a")
+    member = ShareMember(shares, "m1")
+    member.fetch()
+    assert member.fetch((0, 0, Answer.RELEASE)) == [(0, b"a", 2)]
+    world.disk.full = True
+    wait(world, LOCK_MS + 100)  # the record is archived, but only in memory
+    wait(world, 6000)
+    world.disk.full = False
+    assert member.accept(0, 0) == 0
+    world.restart()
+    assert ShareMember(shares, "m2").fetch() == []
+
+
+def test_record_that_is_renewed_and_accepted_in_one_request_stays_accepted(shares):
+    member = ShareMember(shares, "m1")
+    member.fetch()
+    assert member.answer((1, 1, Answer.RENEW), (1, 2, Answer.ACCEPT), renews=True) == 0
+    wait(shares.world, LOCK_MS + 100)
+    assert member.fetch() == [(0, b"a", 2)]
+
+
+def test_write_after_the_end_of_the_last_session_is_fenced_too(shares):
+    member, world = ShareMember(shares, "m1"), shares.world
+    member.fetch()
+    for token, epoch, answer in (("leaves", -1, (0, 0, Answer.ACCEPT)), ("waits", member.epoch, (1, 2, Answer.ACCEPT))):
+        member.epoch = epoch
+        world.broker.receive(world.now(), PEER, Request(78, 2, None, member.request(answer), token))
+    world.broker.share_coordinator.read(Key(GROUP, shares.topic_id, 0), 7)
+    world.settle()
+    assert shares.stored(7) == (0, [(0, 0, 2, 1)])
+
+
 def test_impossible_start_offset_is_refused(shares):
     shares.world.controller.ensure(OFFSETS_TOPIC)
     topic = altering.AlterShareGroupOffsetsRequestTopic(
@@ -214,7 +259,7 @@ def test_waiting_fetch_gets_no_records_when_its_session_has_ended(shares):
     assert ShareMember(shares, "m3").fetch() == [(0, b"a", 2), (1, b"b", 2), (2, b"c", 2)]
 
 
-def test_later_states_replace_earlier_ones():
+def test_stored_record_never_goes_back_to_an_earlier_state():
     rng = random.Random(7)
     for _ in range(200):
         stored, each, start_offset = (), {}, 0
@@ -223,7 +268,9 @@ def test_later_states_replace_earlier_ones():
             new = [Batch(first, first + rng.randrange(4), rng.choice([0, 2, 4]), rng.randint(1, 2)) for _ in range(2)]
             start_offset = max(start_offset, rng.randrange(8))
             stored = overlay(stored, new, start_offset)
-            each |= {offset: one[2:] for one in new for offset in range(one.first_offset, one.last_offset + 1)}
+            for one in new:
+                for offset in range(one.first_offset, one.last_offset + 1):
+                    each[offset] = one[2:] if one.state else max(one[2:], each.get(offset, ()))
             each = {offset: state for offset, state in each.items() if offset >= start_offset}
             assert each == {offset: one[2:] for one in stored for offset in range(one[0], one[1] + 1)}
 

@@ -1,4 +1,4 @@
-"""unseen: a record was acknowledged, and no successful operation polled it.
+"""unseen: a record was acknowledged, and no successful operation polled it or got it in a share group.
 
 Counted per key and record.
 """
@@ -13,8 +13,10 @@ ANOMALY = "unseen"
 
 def check(history: KafkaHistory, anomalies: Anomalies) -> None:
     """Find acknowledged records that nobody read."""
+    fetches = [event for event in history.worker_events if event.f == "share-fetch"]
+    delivered = {(key, value) for fetch in fetches for key, _, value, _ in fetch.records}
     for key, log in history.partitions.items():
-        unread = log.acknowledged - log.polled
+        unread = {value for value in log.acknowledged - log.polled if (key, value) not in delivered}
         sent = [(writer.index, value) for value, writer in log.writers.items() if value in unread] if unread else []
         for index, value in sorted(sent, key=lambda entry: entry[0]):
             anomalies.add(ANOMALY, key, (index,), "{} was acknowledged in {} and never polled", value, key)

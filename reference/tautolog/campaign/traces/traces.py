@@ -75,8 +75,8 @@ class Traces:
         """Call this after each step of an application in a group."""
         self._groups.observe_member(application.client, self._now_ns)
 
-    def files(self) -> dict[str, bytes]:
-        """The name of each model, and its trace in the file format. Call this after the run."""
+    def files(self, **others: list[dict[str, Any]]) -> dict[str, bytes]:
+        """The name of each model, and its trace in the file format. Call this after the run. `others` are more traces."""
         documents = {
             "quorum": self._quorum.document(),
             "replication-elr": self._replication.document(),
@@ -84,6 +84,7 @@ class Traces:
             "groups": self._groups.document(self._group_kept),
             "groups-848": self._consumer_groups.document(self._group_kept),
             "transactions": self._transactions.document(self._kept),
+            **others,
         }
         return {
             model: "".join(f"{json.dumps(line, separators=(',', ':'))}\n" for line in lines).encode()

@@ -119,7 +119,7 @@ ENVELOPE = 58
 OF_MEMBERS = ("fetch", "api_versions", "vote", "begin_quorum_epoch", "end_quorum_epoch", "fetch_snapshot")
 """Requests of other nodes that any member of the metadata quorum answers."""
 
-OF_BROKERS = ("add_partitions_to_txn", "write_txn_markers", "list_offsets", *SHARE_STATES)
+OF_BROKERS = ("add_partitions_to_txn", "write_txn_markers", "list_offsets", "produce", *SHARE_STATES)
 """Requests of other nodes that any broker answers."""
 
 API_VERSIONS = 18

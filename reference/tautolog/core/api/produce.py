@@ -29,7 +29,7 @@ from tautolog.core.messages.produce import (
     TopicProduceResponse,
 )
 from tautolog.core.metadata.names import INTERNAL
-from tautolog.core.node import Disconnect, Peer, Request
+from tautolog.core.node import CONTROLLERS, Disconnect, Peer, Request
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import Appended
 from tautolog.core.partition.validation import marked_transactional, marked_zstd
@@ -138,7 +138,7 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
 
 def _throttle_ms(broker: Services, peer: Peer, request: Request, body: ProduceRequest) -> int:
     """Count the records for the quota of the client. Return how long it has to wait."""
-    if not broker.image.quotas:
+    if not broker.image.quotas or peer.listener == CONTROLLERS:  # other brokers send dead letters
         return 0
     size = sum(len(data.records or b"") for topic in body.topic_data for data in topic.partition_data)
     return broker.quotas.count(PRODUCED, peer, request.client_id, size)

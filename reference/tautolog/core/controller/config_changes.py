@@ -251,6 +251,8 @@ def _check_group(wish: _Wish) -> Refusal | None:
             value = known[name].read(text)
         except BadValue as error:
             return _bad_config(str(error))
+        if name == "errors.deadletterqueue.topic.name" and str(value).startswith("__"):
+            return _bad_config(f"{name} must not begin with '__': such names are for internal topics")
         if type(value) is not int:
             continue
         kind, _, rest = name.partition(".")

@@ -19,11 +19,12 @@ class RecordState(IntEnum):
     AVAILABLE = 0
     ACQUIRED = 1
     ACKNOWLEDGED = 2
+    ARCHIVING = 3
     ARCHIVED = 4
 
 
 FINISHED: Final = (RecordState.ACKNOWLEDGED, RecordState.ARCHIVED)
-"""Records in these states are never delivered again."""
+"""Records in these states are never delivered again, and wait for no dead letter."""
 
 
 class Batch(NamedTuple):
@@ -66,8 +67,15 @@ def is_name(name: str) -> bool:
     return re.fullmatch(r"[^:]+:[\w-]{22}:\d+", name) is not None
 
 
+def _progress(batch: Batch) -> tuple[int, ...]:
+    """The order of the stored states of a record: available with more and more deliveries, then archiving, then finished."""
+    return (RecordState.ARCHIVED,) if batch.state in FINISHED else (batch.state, batch.deliveries)
+
+
 def overlay(batches: Sequence[Batch], newer: Iterable[Batch], start_offset: int) -> tuple[Batch, ...]:
     """Replace the states of some records, and remove all records below `start_offset`.
+
+    No record goes back to an earlier state. So a write that arrives after a later one does no harm.
 
     >>> overlay([Batch(0, 9, 0, 1)], [Batch(2, 4, 2, 1)], 1)
     (Batch(first_offset=1, last_offset=1, state=0, deliveries=1), Batch(first_offset=2, last_offset=4, state=2, deliveries=1), \
@@ -79,14 +87,15 @@ Batch(first_offset=5, last_offset=9, state=0, deliveries=1))
             continue
         begin = bisect_left(merged, new.first_offset, key=attrgetter("last_offset"))
         end = bisect_right(merged, new.last_offset, key=attrgetter("first_offset"))
-        parts = [new]
-        if begin < end:
-            first, last = merged[begin], merged[end - 1]
-            if first.first_offset < new.first_offset:
-                parts.insert(0, first._replace(last_offset=new.first_offset - 1))
-            if last.last_offset > new.last_offset:
-                parts.append(last._replace(first_offset=new.last_offset + 1))
-        merged[begin:end] = parts
+        parts: list[Batch] = []
+        rest = new
+        for old in merged[begin:end]:
+            if _progress(old) > _progress(new):
+                parts += rest._replace(last_offset=old.first_offset - 1), old
+                rest = rest._replace(first_offset=old.last_offset + 1)
+            else:
+                parts += old._replace(last_offset=new.first_offset - 1), old._replace(first_offset=new.last_offset + 1)
+        merged[begin:end] = sorted(part for part in (*parts, rest) if part.first_offset <= part.last_offset)
     result: list[Batch] = []
     for batch in merged:
         if batch.last_offset < start_offset:

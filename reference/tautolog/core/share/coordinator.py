@@ -88,7 +88,7 @@ class ShareCoordinator:
         return self._write(key, state) or state
 
     def write(self, key: Key, changed: Stored) -> ErrorCode:
-        """Store the changed states of a share-partition. A start offset of -1 does not change."""
+        """Store the changed states of a share-partition. The write may be late, so the start offset never goes back."""
         before = self._current(key)
         if not isinstance(before, Stored):
             return before
@@ -98,13 +98,13 @@ class ShareCoordinator:
             return ErrorCode.FENCED_LEADER_EPOCH
         if changed.state_epoch < before.state_epoch:
             return ErrorCode.FENCED_STATE_EPOCH
-        start_offset = before.start_offset if changed.start_offset == NO_OFFSET else changed.start_offset
+        start_offset = max(before.start_offset, changed.start_offset)
         after = Stored(
             before.state_epoch,
             max(before.leader_epoch, changed.leader_epoch),
             start_offset,
             overlay(before.batches, changed.batches, start_offset),
-            changed.finished,
+            before.finished if NO_OFFSET != changed.start_offset < start_offset else changed.finished,
         )
         return self._write(key, after)
 
@@ -142,6 +142,9 @@ def _possible(state: Stored) -> bool:
     """Whether a leader or a group coordinator can send this state. Other states would stop the leader that reads them."""
     return NO_OFFSET <= state.start_offset < END and all(
         0 <= first <= last < END
-        and (kind in FINISHED or (kind == RecordState.AVAILABLE and 0 <= deliveries < MOST_DELIVERIES))
+        and (
+            kind in {*FINISHED, RecordState.ARCHIVING}
+            or (kind == RecordState.AVAILABLE and 0 <= deliveries < MOST_DELIVERIES)
+        )
         for first, last, kind, deliveries in state.batches
     )

@@ -13,7 +13,6 @@ from typing import Final
 
 import attrs
 
-from tautolog.core.channel import BrokerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import share_acknowledge as acknowledging
@@ -22,7 +21,6 @@ from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.fetch import AbortedTransaction, FetchPartition, PartitionData
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import MayUse, Peer, Request, Token
-from tautolog.core.partition.replicas import Replicas
 from tautolog.core.partition.waiting import WaitingFetches
 from tautolog.core.quotas import CONSUMED, Quotas
 from tautolog.core.records.batch import batches
@@ -62,15 +60,14 @@ class ShareFetches:
         runtime: Runtime,
         metadata: Metadata,
         config: BrokerConfig,
-        replicas: Replicas,
-        channel: BrokerChannel,
+        leader: ShareLeader,
         quotas: Quotas,
     ) -> None:
         self._runtime = runtime
         self._metadata = metadata
         self._config = config
         self._quotas = quotas
-        self._leader = ShareLeader(runtime, metadata, config, replicas, channel)
+        self.leader = leader
         self._sessions = ShareSessions()
         self._waiting: WaitingFetches[ShareFetch] = WaitingFetches(runtime, self._finish)
 
@@ -83,7 +80,7 @@ class ShareFetches:
     def _end(self, session: ShareSession) -> None:
         self._sessions.end(session)
         last = not self._sessions.has_group(session.group_id)
-        self._leader.end_session(session.group_id, session.member_id, last=last)
+        self.leader.end_session(session.group_id, session.member_id, last=last)
 
     # -- ShareAcknowledge
 
@@ -109,7 +106,7 @@ class ShareFetches:
             self._runtime.reply(request.token, response)
 
         forbidden = partial(self._forbidden, request.may_use)
-        acknowledge(self._leader, session, body.topics, renews=body.is_renew_ack, forbidden=forbidden, then=done)
+        acknowledge(self.leader, session, body.topics, renews=body.is_renew_ack, forbidden=forbidden, then=done)
 
     def _forbidden(self, may_use: MayUse | None, topic_id: bytes) -> bool:
         topic = self._metadata.image.by_id.get(topic_id)
@@ -151,7 +148,7 @@ class ShareFetches:
 
         def taken(results: Results) -> None:
             deadline_ms = self._runtime.now.monotonic_ms + body.max_wait_ms
-            committed = self._leader.setting(session.group_id, "share.isolation.level") == "read_committed"
+            committed = self.leader.setting(session.group_id, "share.isolation.level") == "read_committed"
             fetch = ShareFetch(session, body, peer, request.client_id, results, deadline_ms, committed, forbidden)
             if final:
                 self._end(session)
@@ -160,7 +157,7 @@ class ShareFetches:
             else:
                 self._finish(fetch, peer.connection, request.token)
 
-        acknowledge(self._leader, session, body.topics, renews=body.is_renew_ack, forbidden=forbidden, then=taken)
+        acknowledge(self.leader, session, body.topics, renews=body.is_renew_ack, forbidden=forbidden, then=taken)
 
     def _finish(self, fetch: ShareFetch, connection: int, token: Token) -> None:
         """Acquire records and answer, or wait until there are some."""
@@ -174,7 +171,7 @@ class ShareFetches:
             if fetch.forbidden(place[0]):
                 fetch.data[place] = fetching.PartitionData(place[1], ErrorCode.TOPIC_AUTHORIZATION_FAILED)
                 continue
-            shared = self._leader.find(Key(session.group_id, *place))
+            shared = self.leader.find(Key(session.group_id, *place))
             if isinstance(shared, SharePartition):
                 found.append(shared)
             else:
@@ -232,7 +229,7 @@ class ShareFetches:
                     )
                     left_bytes -= len(records)
                     left -= sum(one.last_offset - one.first_offset + 1 for one in acquired)
-                    self._leader.watch_locks(shared)
+                    self.leader.watch_locks(shared)
                     fetch.session.wanted[place] = fetch.session.wanted.pop(place, None)  # it comes last next time
                     break
                 if state.next_offset() == offset:
@@ -268,7 +265,7 @@ class ShareFetches:
     # -- common parts of the answers
 
     def _lock_ms(self, group_id: str) -> int:
-        return self._leader.limits(group_id).lock_ms
+        return self.leader.limits(group_id).lock_ms
 
     def _current_leader(self, place: Place, error: int) -> tuple[int, int]:
         """The leader and its epoch, if the client has asked another broker."""

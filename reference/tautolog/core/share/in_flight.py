@@ -6,6 +6,7 @@ explains why this is correct.
 AVAILABLE      a member can acquire the record
 ACQUIRED       a member has the record until its lock expires
 ACKNOWLEDGED   the member has processed the record
+ARCHIVING      the record is archived when its dead letter is written; for the model, it is archived already
 ARCHIVED       the record is never delivered again: a member rejected it, or it was delivered as often as permitted
 
 An acknowledgement changes the state at once. Until it is stored, no member can acquire the record, and the start offset does not pass
@@ -48,6 +49,21 @@ class Limits(NamedTuple):
     deliveries: int
     lock_ms: int
     records: int
+    dead_letters: bool = False
+
+    @property
+    def undeliverable(self) -> RecordState:
+        """The state of a record that was rejected, or has no delivery left."""
+        return RecordState.ARCHIVING if self.dead_letters else RecordState.ARCHIVED
+
+
+class Undeliverable(NamedTuple):
+    """Neighbouring records that need dead letters. They were rejected, or have no delivery left."""
+
+    first_offset: int
+    last_offset: int
+    deliveries: int
+    rejected: bool
 
 
 class LogBatch(NamedTuple):
@@ -101,7 +117,7 @@ class Run:
     While an acknowledgement is being stored, `write` is its number, and `before` is the lock of its member.
     """
 
-    __slots__ = ("before", "deliveries", "first", "last", "lock", "state", "unit", "write")
+    __slots__ = ("before", "deliveries", "first", "last", "lock", "rejected", "state", "unit", "write")
 
     def __init__(self, first: int, last: int, state: RecordState, deliveries: int, unit: tuple[int, int]) -> None:
         self.first = first
@@ -112,6 +128,7 @@ class Run:
         self.lock: Lock | None = None
         self.before: Lock | None = None
         self.write = 0
+        self.rejected = False
 
     @property
     def size(self) -> int:
@@ -121,7 +138,7 @@ class Run:
     def cut(self, offset: int) -> Run:
         """Keep the records below `offset`, and return the others."""
         rest = Run(offset, self.last, self.state, self.deliveries, self.unit)
-        rest.lock, rest.before, rest.write = self.lock, self.before, self.write
+        rest.lock, rest.before, rest.write, rest.rejected = self.lock, self.before, self.write, self.rejected
         self.last = offset - 1
         return rest
 
@@ -129,23 +146,19 @@ class Run:
         """Whether nothing but the offsets differs from the run before it."""
         return all(getattr(self, name) == getattr(before, name) for name in _SAME)
 
-    def free(self, deliveries: int) -> None:
+    def free(self, limits: Limits) -> None:
         """No member has the records any more. After the last delivery, they are archived."""
-        self.state = RecordState.ARCHIVED if self.deliveries >= deliveries else RecordState.AVAILABLE
-        self.lock = None
+        self.state = limits.undeliverable if self.deliveries >= limits.deliveries else RecordState.AVAILABLE
+        self.lock, self.rejected = None, False
 
     def stored(self) -> Batch:
         """The state for the share coordinator."""
         return Batch(self.first, self.last, self.state, self.deliveries)
 
 
-_SAME: Final = ("state", "deliveries", "unit", "lock", "before", "write")
+_SAME: Final = ("state", "deliveries", "unit", "lock", "before", "write", "rejected")
 
-_OUTCOMES: Final = {
-    Answer.GAP: RecordState.ARCHIVED,
-    Answer.ACCEPT: RecordState.ACKNOWLEDGED,
-    Answer.REJECT: RecordState.ARCHIVED,
-}
+_OUTCOMES: Final = {Answer.GAP: RecordState.ARCHIVED, Answer.ACCEPT: RecordState.ACKNOWLEDGED}
 
 
 class InFlight:
@@ -286,10 +299,11 @@ class InFlight:
                     for run in runs:
                         self._take(run, answer)
             if error:
-                self.settle(self._writes, now_ms, stored=False)
+                self.settle(self._writes, -sys.maxsize, stored=False)  # no lock expires here: nobody would store that
                 return error
         for run in renewed:
-            run.lock = Lock(member_id, now_ms + self.limits.lock_ms)
+            if run.lock is not None:  # the next batch can have another answer for the same record
+                run.lock = Lock(member_id, now_ms + self.limits.lock_ms)
         return self._changes([run for run in self.runs if run.write == self._writes])
 
     def _has(self, member_id: str, run: Run) -> bool:
@@ -299,8 +313,9 @@ class InFlight:
     def _take(self, run: Run, answer: Answer) -> None:
         """Change the state at once, and remember the lock."""
         run.before, run.write = run.lock, self._writes
-        run.free(self.limits.deliveries)
-        run.state = _OUTCOMES.get(answer, run.state)
+        run.free(self.limits)
+        run.rejected = answer is Answer.REJECT
+        run.state = self.limits.undeliverable if run.rejected else _OUTCOMES.get(answer, run.state)
 
     def settle(self, number: int, now_ms: int, *, stored: bool) -> None:
         """An acknowledgement is stored, or cannot be stored (`store_write` and `fail_write` in the model)."""
@@ -314,7 +329,7 @@ class InFlight:
             if before.deadline_ms > now_ms:
                 run.state, run.lock = RecordState.ACQUIRED, before
             else:
-                run.free(self.limits.deliveries if limited else sys.maxsize)
+                run.free(self.limits if limited else self.limits._replace(deliveries=sys.maxsize))
         self._advance()
 
     def expire(self, now_ms: int) -> Changes:
@@ -332,7 +347,7 @@ class InFlight:
         self._writes += 1
         freed = [run for run in self.runs if run.lock is not None and ends(run.lock)]
         for run in freed:
-            run.free(self.limits.deliveries)
+            run.free(self.limits)
         changes = self._changes(freed)
         self._advance()
         return changes
@@ -340,6 +355,28 @@ class InFlight:
     def _changes(self, runs: list[Run]) -> Changes:
         finished = min(sum(run.size for run in self.runs if run.state in FINISHED), MOST_FINISHED)
         return Changes(self._writes, self.start_offset, finished, [run.stored() for run in runs])
+
+    # -- dead letters
+
+    def undeliverable(self) -> list[Undeliverable]:
+        """The records that wait for dead letters. The reason is not stored, so a new leader derives it from the delivery count."""
+        return [
+            Undeliverable(run.first, run.last, run.deliveries, run.rejected or run.deliveries < self.limits.deliveries)
+            for run in self.runs
+            if run.state is RecordState.ARCHIVING and not run.write
+        ]
+
+    def archive(self, records: Iterable[Undeliverable], written_to: int) -> Changes:
+        """Archive those of these records whose offset is at most `written_to`. Return the states of all of them."""
+        self._writes += 1
+        self._cut(written_to + 1)
+        runs = [run for one in records for run in self._between(one.first_offset, one.last_offset)]
+        for run in runs:
+            if run.last <= written_to:
+                run.state = RecordState.ARCHIVED
+        changes = self._changes(runs)
+        self._advance()
+        return changes
 
     # -- offsets
 

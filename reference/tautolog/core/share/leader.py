@@ -3,6 +3,9 @@
 The leader reads the state of a share-partition from the share coordinator when a member fetches for the first time. It writes changes
 back, one write after the other, and confirms an acknowledgement when its write is stored. When a group has no share session here any
 more, its share-partitions are forgotten.
+
+A dead letter takes three steps: the leader stores the state ARCHIVING, writes the dead letter, and stores the state ARCHIVED. After a failure,
+this leader or the next one repeats the steps.
 """
 
 from __future__ import annotations
@@ -22,12 +25,15 @@ from tautolog.core.partition.partition import Partition, WaitingConsumer
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.runtime import Runtime
 from tautolog.core.share.batches import NO_OFFSET, Stored
+from tautolog.core.share.dead_letters import DeadLetters
 from tautolog.core.share.in_flight import Acknowledged, Answer, Changes, InFlight, Limits
 from tautolog.core.share.records import Key
 from tautolog.core.share.states import States
 from tautolog.core.timers import Timer
 
 Then: TypeAlias = Callable[[ErrorCode], None]
+
+ARCHIVE_AGAIN_MS: Final = 2000
 
 _UNITS_MS: Final = {"D": 86_400_000, "H": 3_600_000, "M": 60_000, "S": 1000}
 
@@ -40,6 +46,7 @@ class SharePartition:
     """
 
     __slots__ = (
+        "archives",
         "error",
         "in_flight",
         "key",
@@ -63,6 +70,7 @@ class SharePartition:
         self.timer: Timer | None = None
         self.queue: list[tuple[Changes, Then]] = []
         self.writes = False
+        self.archives = False
 
     @property
     def current(self) -> bool:
@@ -79,8 +87,15 @@ class ShareLeader:
     """The share-partitions of one broker."""
 
     def __init__(
-        self, runtime: Runtime, metadata: Metadata, config: BrokerConfig, replicas: Replicas, channel: BrokerChannel
+        self,
+        runtime: Runtime,
+        metadata: Metadata,
+        config: BrokerConfig,
+        replicas: Replicas,
+        channel: BrokerChannel,
+        dead_letters: DeadLetters,
     ) -> None:
+        self._dead_letters = dead_letters
         self._runtime = runtime
         self._metadata = metadata
         self._config = config
@@ -102,6 +117,7 @@ class ShareLeader:
             self._number(group_id, "share.delivery.count.limit"),
             self._number(group_id, "share.record.lock.duration.ms"),
             self._number(group_id, "share.partition.max.record.locks"),
+            dead_letters=bool(self._dead_letters.topic_of(group_id)),
         )
 
     def _number(self, group_id: str, name: str) -> int:
@@ -156,10 +172,16 @@ class ShareLeader:
             return
         else:
             shared.state_epoch = state.state_epoch
-            shared.in_flight = InFlight(state, self.limits(shared.key.group_id), self._runtime.without)
-            shared.in_flight.delete_records(shared.partition.log_start_offset)
+            shared.in_flight = self.begin(shared, state)
+            self._archive(shared)
         shared.wake()
         self._forget_unused(shared)
+
+    def begin(self, shared: SharePartition, state: Stored) -> InFlight:
+        """Return the records in flight of a leader that has read this state."""
+        in_flight = InFlight(state, self.limits(shared.key.group_id), self._runtime.without)
+        in_flight.delete_records(shared.partition.log_start_offset)
+        return in_flight
 
     def _first_offset(self, shared: SharePartition) -> int:
         """The offset at which a new group begins (`share.auto.offset.reset`)."""
@@ -201,7 +223,8 @@ class ShareLeader:
         changes = shared.in_flight.acknowledge(member_id, batches, self._runtime.now.monotonic_ms)
         if isinstance(changes, ErrorCode):
             then(changes)
-        elif changes.batches:
+        elif changes.batches or batches[0].first_offset < changes.start_offset:
+            # Records below the start offset may be finished only in memory. The next leader would deliver them again.
             self._store(shared, changes, then)
         else:
             then(ErrorCode.NONE)
@@ -250,21 +273,54 @@ class ShareLeader:
         self._states.write(shared.key, state, partial(self._written, shared, queue))
 
     def _written(self, shared: SharePartition, queue: list[tuple[Changes, Then]], error: ErrorCode) -> None:
-        shared.writes = False
         in_flight = shared.in_flight
         assert in_flight is not None
         for changes, then in queue:
             in_flight.settle(changes.number, self._runtime.now.monotonic_ms, stored=not error)
             then(error)
+        shared.writes = (
+            False  # not earlier: `then` can end the last session, and the queue still needs the leader epoch
+        )
         if shared.queue:
             self._write(shared)
+            self._archive(shared)
         elif error and error is not ErrorCode.COORDINATOR_NOT_AVAILABLE:
             self._forget(shared)  # the state was changed by somebody else, so it must be read again
         else:
             self.watch_locks(shared)
+            self._archive(shared)
             self._forget_unused(shared)
         shared.wake()
 
     def _forget_unused(self, shared: SharePartition) -> None:
-        if shared.key.group_id in self._unused and not shared.writes:
+        if shared.key.group_id in self._unused and not shared.writes and not shared.archives:
             self._forget(shared)
+
+    # -- dead letters
+
+    def _archive(self, shared: SharePartition) -> None:
+        """Write the dead letters that are due, unless others are being written."""
+        in_flight = shared.in_flight
+        if in_flight is None or shared.archives or not shared.current or not (records := in_flight.undeliverable()):
+            return
+
+        def stored(error: ErrorCode) -> None:
+            if error or not shared.current:
+                written(None)
+            else:
+                self._dead_letters.write(shared.key.group_id, shared.partition, records, written)
+
+        def written(offset: int | None) -> None:
+            if offset is None or not shared.current:
+                self._runtime.after(ARCHIVE_AGAIN_MS, again)
+            else:
+                self._store(shared, in_flight.archive(records, offset), lambda _: again())
+
+        def again() -> None:
+            shared.archives = False
+            self._archive(shared)
+            self._forget_unused(shared)
+
+        shared.archives = True
+        # This write fails for a former leader, whose locks expire while its successor delivers the same records.
+        self._store(shared, in_flight.archive(records, NO_OFFSET), stored)

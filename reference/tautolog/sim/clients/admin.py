@@ -119,10 +119,10 @@ class Admin(ClusterClient):
 
         return self._ask(now, "describe_topic", METADATA, lambda _: body, read)
 
-    def alter_config(self, now: Instant, topic: str, configs: Mapping[str, str | None]) -> int:
-        """Set a topic's configs. None restores the default."""
+    def alter_config(self, now: Instant, name: str, configs: Mapping[str, str | None], resource: int = TOPIC) -> int:
+        """Set the configs of a topic, or of another type of resource. None restores the default."""
         entries = [AlterableConfig(key, DELETE if value is None else SET, value) for key, value in configs.items()]
-        body = IncrementalAlterConfigsRequest([AlterConfigsResource(TOPIC, topic, entries)])
+        body = IncrementalAlterConfigsRequest([AlterConfigsResource(resource, name, entries)])
         return self._ask(
             now, "alter_config", ALTER_CONFIGS, lambda _: body, lambda it: (it.responses[0].error_code, None)
         )

@@ -297,7 +297,7 @@ class Fetcher:
 
     def _unpack(self, topic: str, partition: int, position: Position, data: PartitionData) -> None:
         try:
-            for first, consumed in _records(topic, partition, data.records or b"", data.aborted_transactions or []):
+            for first, consumed in unpack(topic, partition, data.records or b"", data.aborted_transactions or []):
                 position.buffered += [record for record in consumed if record.offset >= position.fetch_offset]
                 position.fetch_offset = max(position.fetch_offset, first)
         except RecordsError as error:
@@ -308,7 +308,7 @@ class Fetcher:
             position.next_offset = position.fetch_offset
 
 
-def _records(
+def unpack(
     topic: str, partition: int, records: Buffer, aborted: Sequence[AbortedTransaction]
 ) -> Iterator[tuple[int, list[Consumed]]]:
     """For each batch, return the offset after it and its records. An incomplete last batch is skipped.

@@ -52,6 +52,9 @@ SPOKEN: Final[Mapping[int, tuple[int, int]]] = {
     42: (0, 2),  # DeleteGroups
     44: (0, 1),  # IncrementalAlterConfigs
     68: (1, 1),  # ConsumerGroupHeartbeat: from version 1 the client chooses its member id
+    76: (1, 1),  # ShareGroupHeartbeat
+    78: (2, 2),  # ShareFetch
+    79: (2, 2),  # ShareAcknowledge
 }
 """API key -> the lowest and the highest version that these clients support."""
 

@@ -1,0 +1,178 @@
+"""Writes the dead letters of share groups (KIP-1191): one for each record that was rejected, or delivered as often as permitted.
+
+A dead letter has headers that name its record. It has the key and the value only if the group wants copies. The broker writes it
+with `acks=all`, as a producer does. If the configs do not allow a dead letter, the broker reports an error, and the record gets none.
+After any other failure, the caller must try again. So a record can get two dead letters.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Final, TypeAlias
+
+from tautolog.core.channel import BrokerChannel
+from tautolog.core.configs import definitions, effective
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.configs.definitions import Resource, Value
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.node import Answer, Outcome
+from tautolog.core.partition.partition import Partition
+from tautolog.core.ports import StorageError
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.records.record import Record, batch_records, build
+from tautolog.core.runtime import Runtime
+from tautolog.core.share.in_flight import Undeliverable
+from tautolog.core.topic_creation import TopicCreation
+
+CHANNEL: Final = "dead-letters"
+PRODUCE: Final = 0, (13, 13)
+TIMEOUT_MS: Final = 5000
+MOST_BYTES: Final = 1 << 20
+"""One request has the dead letters for about this many bytes of records."""
+MOST_UNREADABLE: Final = 10_000
+"""The most dead letters for a batch that cannot be read. Its header can announce any number of records."""
+
+_NEW_TOPIC: Final = {"errors.deadletterqueue.group.enable": "true", "message.timestamp.type": "CreateTime"}
+_REASONS: Final = {True: "Offset rejected by client.", False: "Offset delivery count exceeded the threshold."}
+"""Applications compare this header, so it has Kafka's values."""
+_PERMANENT: Final = (
+    ErrorCode.INVALID_RECORD,
+    ErrorCode.INVALID_TOPIC_EXCEPTION,
+    ErrorCode.MESSAGE_TOO_LARGE,
+    ErrorCode.RECORD_LIST_TOO_LARGE,
+)
+
+Then: TypeAlias = Callable[[int | None], None]
+"""Gets the last offset that needs no dead letter any more, or None after a failure."""
+
+
+class DeadLetters:
+    """Writes the dead letters of the share-partitions that one broker leads."""
+
+    def __init__(
+        self, runtime: Runtime, metadata: Metadata, config: BrokerConfig, channel: BrokerChannel, topics: TopicCreation
+    ) -> None:
+        self._runtime = runtime
+        self._metadata = metadata
+        self._config = config
+        self._channel = channel
+        self._topics = topics
+
+    def topic_of(self, group_id: str) -> str:
+        """The name of the dead-letter topic of a group, or an empty text."""
+        if self._metadata.image.features.get("share.version", 0) < 2:
+            return ""
+        return str(self._group_setting(group_id, "errors.deadletterqueue.topic.name") or "")
+
+    def _group_setting(self, group_id: str, name: str) -> Value | None:
+        overrides = self._metadata.image.configs.get((Resource.GROUP, group_id), {})
+        return effective.group_value(self._config, overrides, name)
+
+    def topic_setting(self, topic: str, name: str) -> Value:
+        """The value of a config of a topic."""
+        overrides = self._metadata.image.topics[topic].configs
+        return definitions.topic()[name].read(effective.topic_values(self._config, overrides)[name])
+
+    def write(self, group_id: str, source: Partition, runs: Sequence[Undeliverable], then: Then) -> None:
+        """Write the dead letters of the first of these records, as many as fit into one batch."""
+        name, first, last = self.topic_of(group_id), runs[0].first_offset, runs[-1].last_offset
+        about = f"share group {group_id}: dead letters for {source.topic}-{source.index} from offset {first}"
+
+        def ended(offset: int, error: ErrorCode, problem: str | None = None) -> None:
+            if error in _PERMANENT:
+                self._runtime.report("error", f"{about} to {offset} are not written to {name}: {problem or error.name}")
+            elif error:
+                self._runtime.report("warning", f"{about} wait for {name}: {problem or error.name}")
+            then(None if error and error not in _PERMANENT else offset)
+
+        topic = self._metadata.image.topics.get(name)
+        if not name:
+            then(last)
+        elif problem := self._refusal(name):
+            ended(last, ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
+        elif topic is None:
+            self._topics.create([name], lambda errors: ended(last if errors[name] else -1, errors[name]), _NEW_TOPIC)
+        else:
+            try:
+                letters, last = self._letters(group_id, source, runs)
+            except (StorageError, RecordsError) as error:
+                ended(last, ErrorCode.KAFKA_STORAGE_ERROR, str(error))
+                return
+            if letters:
+                self._produce(name, source.index % len(topic.partitions), letters, partial(ended, last))
+            else:
+                then(last)
+
+    def _refusal(self, name: str) -> str | None:
+        """The reason why no group may write to this topic, or None."""
+        prefix = self._config.get_str("errors.deadletterqueue.topic.name.prefix")
+        if not name.startswith(prefix):
+            return f"the name of the topic must begin with '{prefix}'"
+        if name not in self._metadata.image.topics:
+            creates = self._config.get_bool("errors.deadletterqueue.auto.create.topics.enable")
+            return None if creates else "create this topic with errors.deadletterqueue.group.enable=true"
+        enabled = self.topic_setting(name, "errors.deadletterqueue.group.enable")
+        return None if enabled else "set errors.deadletterqueue.group.enable=true on this topic"
+
+    def _letters(self, group_id: str, source: Partition, runs: Sequence[Undeliverable]) -> tuple[list[Record], int]:
+        """Return the dead letters of one batch, and the last offset that they cover."""
+        copies = self._group_setting(group_id, "errors.deadletterqueue.copy.record.enable")
+        largest = self.topic_setting(self.topic_of(group_id), "max.message.bytes")
+        assert isinstance(largest, int)
+        letters: list[Record] = []
+        size = 0
+        for run, record in _records(source, runs):
+            about = {
+                "topic": source.topic,
+                "partition": source.index,
+                "offset": record.offset,
+                "group": group_id,
+                "delivery.count": run.deliveries,
+                "message": _REASONS[run.rejected],
+            }
+            copy = record._replace(
+                timestamp=self._runtime.now.wall_ms,
+                headers=[(f"__dlq.errors.{name}", str(value).encode()) for name, value in about.items()],
+            )
+            alone = len(build([copy]))
+            size += alone
+            if letters and size > min(largest, MOST_BYTES):
+                return letters, record.offset - 1
+            letters.append(copy if copies and alone <= largest else copy._replace(key=None, value=None))
+        return letters, runs[-1].last_offset
+
+    def _produce(self, name: str, index: int, letters: list[Record], then: Callable[[ErrorCode], None]) -> None:
+        def answered(outcome: Outcome) -> None:
+            if isinstance(outcome, Answer) and isinstance(outcome.message, ProduceResponse):
+                then(ErrorCode(outcome.message.responses[0].partition_responses[0].error_code))
+            else:
+                then(ErrorCode.LEADER_NOT_AVAILABLE)
+
+        topic = self._metadata.image.topics[name]
+        data = TopicProduceData(name, topic.topic_id, [PartitionProduceData(index, build(letters))])
+        body = ProduceRequest(None, -1, TIMEOUT_MS, [data])
+        self._channel.send(topic.partitions[index].leader, CHANNEL, *PRODUCE, body, answered, timeout_ms=TIMEOUT_MS)
+
+
+def _records(source: Partition, runs: Sequence[Undeliverable]) -> Iterator[tuple[Undeliverable, Record]]:
+    """The records that the log has at these offsets. Each batch is read once. Markers of transactions are left out."""
+    read_to = source.log_start_offset
+    records: list[Record] = []
+    for run in runs:
+        while True:
+            yield from ((run, one) for one in records if run.first_offset <= one.offset <= run.last_offset)
+            found = (
+                None if read_to > run.last_offset else next(source.log.batches(max(read_to, run.first_offset)), None)
+            )
+            if found is None:
+                break
+            batch, chunk = found
+            read_to = batch.next_offset
+            try:
+                records = [] if batch.is_control else list(batch_records(chunk, batch))
+            except RecordsError:  # perhaps the members rejected the records for this reason
+                offsets = range(batch.base_offset, batch.next_offset)[:MOST_UNREADABLE]
+                records = [Record(offset, -1, None, None) for offset in offsets]

@@ -1,0 +1,53 @@
+"""Simulated members of a share group. Each run checks all its records with the model `share`."""
+
+from __future__ import annotations
+
+import attrs
+import pytest
+
+from support.traces import validated
+from tautolog.campaign import sharing
+from tautolog.campaign.profiles import PROFILES
+from tautolog.campaign.run import run_seed
+from tautolog.core.protections import Protection
+from tautolog.core.share.dead_letters import DeadLetters
+from tautolog_checkers import Outcome
+
+FULL = PROFILES["share-groups"]
+SHORT = attrs.evolve(FULL, brokers=1, seconds=6, faults=(), durable_faults=())
+
+
+def conformance(result):
+    return validated(result.traces["share"].decode().splitlines())
+
+
+def test_run_holds_and_its_trace_conforms():
+    result = run_seed(1, attrs.evolve(SHORT, certain=("kill",)), traced=True)
+    assert result.outcome is Outcome.HOLDS, result.verdict.reason
+    found = conformance(result)
+    assert (found.verdict, found.events > 10) == ("holds", True)
+
+
+def test_trace_is_rejected_without_a_protection():
+    results = (
+        run_seed(seed, SHORT, without=[Protection.KAFKA_19972_SESSION_COUNTS], traced=True) for seed in range(20)
+    )
+    found = conformance(next(result for result in results if result.outcome is Outcome.VIOLATED))
+    assert (found.verdict, found.reason[:8]) == ("violated", "acquire(")
+
+
+def test_missing_dead_letter_is_found(monkeypatch):
+    configs = {"share.auto.offset.reset": "earliest", "errors.deadletterqueue.topic.name": sharing.DEAD_LETTERS}
+    monkeypatch.setattr(sharing, "group_configs", lambda _: configs)
+    monkeypatch.setattr("tautolog.campaign.run.FINISH_MS", 5000)
+    monkeypatch.setattr(DeadLetters, "_letters", lambda *arguments: ([], arguments[-1][-1].last_offset))
+    assert any("has no dead letter" in run_seed(seed, SHORT).verdict.reason for seed in range(10))
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("first", range(0, 2000, 50))
+def test_two_thousand_seeds_hold(first):
+    for seed in range(first, first + 50):
+        result = run_seed(seed, FULL, traced=seed % 5 == 0)
+        assert result.outcome is Outcome.HOLDS, f"seed {seed}: {result.verdict.reason}"
+        assert "share" not in result.traces or conformance(result).verdict == "holds", f"seed {seed}"

@@ -1,0 +1,106 @@
+"""Dead letters of share groups: failures, limits and configs. `tests/conformance/` compares their content with Apache Kafka's."""
+
+import pytest
+
+from support.share_members import GROUP, ShareMember, ShareWorld
+from support.whole_broker import WholeBroker
+from tautolog.core.configs.definitions import Resource
+from tautolog.core.messages import incremental_alter_configs as altering
+from tautolog.core.share.in_flight import Answer
+
+TOPIC = "dlq.orders"
+ENABLED = {"errors.deadletterqueue.group.enable": "true"}
+
+
+def configure(world, resource, name, configs):
+    changes = [altering.AlterableConfig(key, 0, value) for key, value in configs.items()]
+    body = altering.IncrementalAlterConfigsRequest([altering.AlterConfigsResource(resource, name, changes)])
+    assert world.ask(body, 1).responses[0].error_code == 0
+
+
+def member_with_records(topic_configs, **settings):
+    world = WholeBroker(share_coordinator_state_topic_num_partitions=1, **settings)
+    shares = ShareWorld(world)
+    if topic_configs is not None:
+        world.controller.create_topic(TOPIC, 1, topic_configs)
+    configs = {"errors.deadletterqueue.topic.name": TOPIC, "errors.deadletterqueue.copy.record.enable": "true"}
+    configure(world, Resource.GROUP, GROUP, configs)
+    shares.produce(b"a", b"b", b"c")
+    shares.produce(b"d", b"e")
+    member = ShareMember(shares, "m1")
+    member.fetch()
+    return world, member
+
+
+def letters(world):
+    return b"".join(record.value for record in world.broker.replicas.get(TOPIC, 0).log.records(0))
+
+
+def wait(world, milliseconds):
+    world.monotonic_ms += milliseconds
+    world.broker.wake(world.now())
+    world.settle()
+
+
+@pytest.mark.parametrize("largest", ["400", "600", "100000"])
+def test_each_rejected_record_gets_one_dead_letter_whatever_fits_into_a_batch(largest):
+    world, member = member_with_records(ENABLED | {"max.message.bytes": largest})
+    assert member.answer((0, 0, Answer.REJECT), (1, 1, Answer.ACCEPT), (2, 4, Answer.REJECT)) == 0
+    assert letters(world) == b"acde"
+
+
+def test_record_gets_a_dead_letter_when_its_last_lock_expires():
+    world, member = member_with_records(ENABLED, group_share_delivery_count_limit=2)
+    member.accept(1, 4)
+    wait(world, 31_000)
+    assert (member.fetch(), letters(world)) == ([(0, b"a", 2)], b"")
+    wait(world, 31_000)
+    assert (member.fetch(), letters(world)) == ([], b"a")
+
+
+def test_former_leader_writes_no_dead_letter():
+    world, member = member_with_records(ENABLED, group_share_delivery_count_limit=2)
+    member.fetch((0, 4, Answer.RELEASE))
+    member.shares.stored(leader_epoch=7)
+    wait(world, 31_000)
+    assert letters(world) == b""
+
+
+@pytest.mark.parametrize("crashes", [False, True])
+def test_dead_letter_is_written_after_a_failure(crashes, monkeypatch):
+    world, member = member_with_records(ENABLED)
+    partition = world.broker.replicas.get(TOPIC, 0)
+    with monkeypatch.context() as patch:
+        patch.setattr(type(partition), "has_quorum", lambda one: one is not partition)
+        assert member.answer((0, 0, Answer.REJECT), (1, 4, Answer.ACCEPT)) == 0
+        member.leave()
+        wait(world, 3000)
+    assert letters(world) == b""
+    if crashes:
+        world.restart()
+        assert ShareMember(member.shares, "m2").fetch() == []
+    wait(world, 3000)
+    world.restart()
+    assert letters(world) == b"a"
+    assert (ShareMember(member.shares, "m3").fetch(), letters(world)) == ([], b"a")
+
+
+def test_broker_creates_the_topic_if_it_may():
+    world, member = member_with_records(None, errors_deadletterqueue_auto_create_topics_enable="true")
+    member.answer((3, 3, Answer.REJECT))
+    assert letters(world) == b"d"
+
+
+@pytest.mark.parametrize("configs", [None, {}])
+def test_error_says_how_to_allow_dead_letters(configs):
+    world, member = member_with_records(configs)
+    member.answer((0, 4, Answer.REJECT))
+    assert "orders-0 from offset 0 to 4 are not written to dlq.orders" in world.reports[-1]
+    assert "errors.deadletterqueue.group.enable=true" in world.reports[-1]
+
+
+def test_dead_letters_need_their_feature_level():
+    world, member = member_with_records(ENABLED)
+    world.broker.image.features["share.version"] = 1
+    member.answer((0, 4, Answer.REJECT))
+    assert letters(world) == b""
