@@ -159,6 +159,31 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other("ShareFetch with an unknown acquire mode", "acquires whole batches", "UNKNOWN_SERVER_ERROR"),
     ],
+    "Streams groups": [
+        Other(
+            "The assignor `sticky`", "has the same goals, but can choose other tasks for a member", "has its own order"
+        ),
+        Other(
+            "`streams.rack.aware.assignment.tags`",
+            "standby tasks prefer members with other values of the tags",
+            "only reports missing tags",
+        ),
+        Other(
+            "A heartbeat has an old epoch or old tasks, because an answer was lost",
+            "sends the assignment again",
+            "sends it only if it changes again",
+        ),
+        Other(
+            "A member commits with its current epoch for a task that it does not have",
+            "STALE_MEMBER_EPOCH",
+            "accepts the commit",
+        ),
+        Other(
+            "Several subtopologies write one repartition topic",
+            "the largest one decides the number of partitions",
+            "one of them decides it",
+        ),
+    ],
     "Administration": [
         Other("CreatePartitions with more than 10,000 partitions", "POLICY_VIOLATION", "does not answer for minutes"),
         Other("Metadata 12-13 for a topic without name and id", "INVALID_REQUEST", "UNKNOWN_SERVER_ERROR"),

@@ -30,8 +30,10 @@ SETTINGS = {
     "group.share.min.record.lock.duration.ms": "1000",
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "200",
     "log.initial.task.delay.ms": "86400000",
+    "group.streams.topology.description.plugin.class": "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin",
 }
-"""Settings of both brokers: short delays and few internal partitions. No old records are deleted. All others have their defaults."""
+"""Settings of both brokers: short delays and few internal partitions. No old records are deleted. Topologies are described.
+All others have their defaults."""
 
 CLUSTER_SETTINGS = {"offsets.topic.replication.factor": "3", "default.replication.factor": "3"}
 """More settings for clusters. Apache Kafka elects preferred leaders every five minutes."""

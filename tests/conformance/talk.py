@@ -234,7 +234,7 @@ SYMBOLS = {
     "port": "port",
     "log_dir": "folder",
 }
-PRESENCE = {"error_message", "batch_index_error_message", "documentation"}
+PRESENCE = {"error_message", "batch_index_error_message", "documentation", "status_detail"}
 UNORDERED = {
     "topics",
     "groups",
@@ -249,6 +249,7 @@ UNORDERED = {
     "results_by_partition",
     "resources",
     "config_resources",
+    "active_partitions",
     "isr_nodes",
     "eligible_leader_replicas",
     "last_known_elr",

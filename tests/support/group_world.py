@@ -37,6 +37,7 @@ APIS = (
     "delete_groups",
     "consumer_group_heartbeat",
     "consumer_group_describe",
+    "streams_group_heartbeat",
     "share_group_heartbeat",
     "share_group_describe",
     "describe_share_group_offsets",

@@ -51,7 +51,7 @@ _GROUP = """
 ## Group configs
 
 Set them on a group: `--entity-type groups` of Kafka's tools. The configs `consumer.*` belong to the consumer group protocol of KIP-848.
-The configs `share.*` belong to share groups (KIP-932). Streams groups are not supported yet.
+The configs `share.*` belong to share groups (KIP-932). The configs `streams.*` belong to streams groups (KIP-1071).
 """
 
 _CLIENT_METRICS = """

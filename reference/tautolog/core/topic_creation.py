@@ -47,9 +47,17 @@ class TopicCreation:
         if not missing:
             then(dict.fromkeys(wanted, ErrorCode.NONE))
             return
-        body = CreateTopicsRequest([self._topic(name) for name in missing], TIMEOUT_MS)
-        for topic in body.topics:
+        topics = [self._topic(name) for name in missing]
+        for topic in topics:
             topic.configs += [CreatableTopicConfig(*item) for item in (configs or {}).items()]
+        self._send(topics, wanted, then)
+
+    def create_with_configs(self, topics: Sequence[CreatableTopic], then: Then) -> None:
+        """Like `create`, for topics with their own partitions and configs."""
+        self._send(list(topics), [topic.name for topic in topics], then)
+
+    def _send(self, topics: list[CreatableTopic], wanted: Sequence[str], then: Then) -> None:
+        body = CreateTopicsRequest(topics, TIMEOUT_MS)
         created = partial(self._created, then, wanted)
         self._channel.send(*CREATE_TOPICS, body, created, timeout_ms=TIMEOUT_MS, client=ITSELF)
 

@@ -15,6 +15,7 @@ from conformance.conversations import (
     quotas,
     share_groups,
     share_records,
+    streams_groups,
     timestamps,
     transactions,
 )

@@ -1,4 +1,4 @@
-"""The common part of ConsumerGroupDescribe and ShareGroupDescribe: errors, epochs and members."""
+"""The common part of ConsumerGroupDescribe, ShareGroupDescribe and StreamsGroupDescribe: errors, epochs and members."""
 
 from __future__ import annotations
 

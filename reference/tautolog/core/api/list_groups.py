@@ -1,6 +1,7 @@
 """ListGroups, versions 0-5: list the groups of this broker.
 
-A request can select groups by state (from version 4, KIP-518) and by type (from version 5, KIP-848): `classic` or `consumer`.
+A request can select groups by state (from version 4, KIP-518) and by type (from version 5, KIP-848): `classic`, `consumer`,
+`share` or `streams`.
 """
 
 from __future__ import annotations

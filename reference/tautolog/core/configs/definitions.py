@@ -153,7 +153,7 @@ def _parse(definition: Definition, text: str) -> Value:
     if kind == "list":
         items = [item.strip(_JAVA_SPACE) for item in trimmed.split(",")] if trimmed else []
         return list(dict.fromkeys(items))
-    if kind == "class" and trimmed != definition.default:
+    if kind == "class" and trimmed != definition.default and not definition.check.startswith("in "):
         raise BadValue(definition, text, f"Class {trimmed} could not be found.")
     return trimmed
 

@@ -205,7 +205,8 @@ group.streams.min.task.offset.interval.ms|int|15000|1..|medium|static|internal
 group.streams.num.warmup.replicas|int|2|0..|medium|static|internal
 group.streams.max.warmup.replicas|int|20|0..|medium|static|internal
 group.streams.rack.aware.assignment.tags|list|||low
-group.streams.topology.description.plugin.class|class|~||medium
+group.streams.topology.description.plugin.class|class|~|\
+in org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin|medium
 group.streams.acceptable.recovery.lag|long|10000|0..|medium|static|internal
 log.cleaner.threads|int|1|0..|medium|cluster
 log.cleaner.io.max.bytes.per.second|double|1.7976931348623157E308||medium|cluster

@@ -1,26 +1,17 @@
 """One consumer group with the protocol of KIP-848. Its members never all stop at the same time.
 
-    state          meaning                                                   ends when
-    Empty          no members; offsets may exist                             a member joins
-    Assigning      the target assignment is older than the group epoch       the coordinator computes it
-    Reconciling    some members do not have their target assignment yet      they have revoked and received partitions
-    Stable         each member has its target assignment                     the group epoch increases
-
-`epoch_group` explains the epochs. The group moves each member on its own, with the answers to its heartbeats (`reconcile`). First, the
-member revokes the partitions that another member will get. A partition is in use until the member confirms this. Only then the other
-member gets it. The model `groups-848` proves this.
+`exclusive_group` has its states, and moves the partitions. This module adds the subscriptions with regular expressions.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from collections.abc import Set as AbstractSet
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import ClassVar
 
 from tautolog.core.groups import consumer_records
-from tautolog.core.groups.consumer_member import NOTHING, Assignment, MemberState, Place, Subscription
-from tautolog.core.groups.epoch_group import EpochGroup
+from tautolog.core.groups.consumer_member import Subscription
+from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import CONSUMER
 from tautolog.core.messages._base import Buffer
 from tautolog.core.node import MayUse
@@ -28,10 +19,10 @@ from tautolog.core.protections import Protection
 from tautolog.core.records.record import Pair
 
 
-class ConsumerGroup(EpochGroup):
+class ConsumerGroup(ExclusiveGroup):
     """One group. `without` are the protections that a simulation has switched off."""
 
-    __slots__ = ("in_use", "matches", "may_use", "static")
+    __slots__ = ("matches", "may_use")
 
     type: ClassVar = CONSUMER
     records: ClassVar = consumer_records
@@ -42,76 +33,19 @@ class ConsumerGroup(EpochGroup):
         """The topics of each regular expression."""
         self.may_use: dict[str, MayUse | None] = {}
         """For each regular expression, the permissions of the last member with it. They are not stored."""
-        self.static: dict[str, str] = {}
-        """Instance id to member id."""
-        self.in_use: dict[Place, str] = {}
-        """The member that has each partition or has not revoked it yet."""
 
     # -- questions
-
-    def state_name(self) -> str:
-        """Return the state; see the table above."""
-        if not self.members:
-            return "Empty"
-        if self.epoch > self.assignment_epoch:
-            return "Assigning"
-        settled = all(
-            one.state is MemberState.STABLE and one.epoch == self.assignment_epoch for one in self.assignments.values()
-        )
-        return "Stable" if settled else "Reconciling"
 
     def topics_of(self, subscription: Subscription) -> Iterable[str]:
         """Return the topics that a member reads, by name and by regular expression."""
         return dict.fromkeys(subscription.topics + self.matches.get(subscription.pattern, ()))
-
-    def offsets_can_expire(self) -> bool:
-        """See `Group.offsets_can_expire`."""
-        return True
 
     def assignor(self, known: Sequence[str]) -> str:
         """Return the known assignor that most members ask for. The default is the first one."""
         votes = [member.assignor for member in self.members.values()]
         return max(known, key=votes.count)
 
-    def may_commit(self, member_id: str, epoch: int, places: Iterable[Place]) -> bool:
-        """Return whether a member may commit offsets of these partitions (`accepted` in the model).
-
-        It must have had them since the epoch in its request, or since an earlier one.
-        """
-        if Protection.MEMBER_EPOCH_FENCE in self.without:
-            return True
-        current = self.assignments[member_id]
-        if Protection.KIP_1251_ASSIGNMENT_EPOCH in self.without:
-            return epoch == current.epoch
-        return 0 <= epoch <= current.epoch and all(
-            current.assigned.get(place, current.revoking.get(place, epoch + 1)) <= epoch for place in places
-        )
-
     # -- changes
-
-    def set_member(self, member_id: str, member: Subscription | None) -> None:
-        """See `EpochGroup.set_member`."""
-        before = self.members.get(member_id)
-        super().set_member(member_id, member)
-        if before is not None and before.instance_id is not None and self.static.get(before.instance_id) == member_id:
-            del self.static[before.instance_id]
-        if member is not None and member.instance_id is not None:
-            self.static[member.instance_id] = member_id
-
-    def set_assignment(self, member_id: str, new: Assignment | None) -> None:
-        """See `EpochGroup.set_assignment`."""
-        before = self.assignments.get(member_id)
-        super().set_assignment(member_id, new)
-        has: Mapping[Place, int] = {} if new is None else {**new.assigned, **new.revoking}
-        self.in_use.update(dict.fromkeys(has, member_id))
-        if before is not None:
-            released = (*before.assigned, *before.revoking)
-            if Protection.KAFKA_16147_PARTITION_EPOCH not in self.without:
-                released = tuple(place for place in released if place not in has)
-            elif new is not None:
-                released = tuple(place for place in released if place not in has or place in before.revoking)
-            for place in released:
-                self.in_use.pop(place, None)
 
     def set_matches(self, pattern: str, topics: tuple[str, ...] | None, wall_ms: int = 0) -> None:
         """Change the topics that match a regular expression."""
@@ -135,42 +69,3 @@ class ConsumerGroup(EpochGroup):
         for pattern in self.matches:
             gone.set_matches(pattern, None)
         return [*gone.unwritten, *super().tombstones()]
-
-    # -- reconciliation
-
-    def reconcile(self, member_id: str, owned: AbstractSet[Place] | None) -> None:
-        """Move a member one step towards its target, if this is possible now.
-
-        `owned` are the partitions that the member still owns, or None if its request does not say this.
-        """
-        current = self.assignments.get(member_id, NOTHING)
-        if current.state is MemberState.STABLE and current.epoch == self.assignment_epoch:
-            return
-        if current.revoking and _owns_some(owned, current.revoking):
-            return
-        target = self.targets.get(member_id, frozenset())
-        kept = {place: epoch for place, epoch in current.assigned.items() if place in target}
-        lost = {place: epoch for place, epoch in current.assigned.items() if place not in target}
-        if lost and _owns_some(owned, lost):  # `request_revocation` in the model
-            new = Assignment(current.epoch, current.epoch, MemberState.UNREVOKED_PARTITIONS, kept, lost)
-        else:  # `advance_member_epoch` in the model
-            free = {
-                place: self.assignment_epoch for place in sorted(target - kept.keys()) if self._free(place, member_id)
-            }
-            complete = len(kept) + len(free) == len(target)
-            state = MemberState.STABLE if complete else MemberState.UNRELEASED_PARTITIONS
-            new = Assignment(self.assignment_epoch, current.epoch, state, {**kept, **free})
-        if new != current:
-            self.set_assignment(member_id, new)
-
-    def can_get_more(self, member_id: str) -> bool:
-        """Return whether a partition that the member waits for is free now."""
-        missing = self.targets.get(member_id, frozenset()) - self.assignments[member_id].assigned.keys()
-        return any(self._free(place, member_id) for place in missing)
-
-    def _free(self, place: Place, member_id: str) -> bool:
-        return self.in_use.get(place, member_id) == member_id or Protection.KIP_848_WITHHOLD_UNRELEASED in self.without
-
-
-def _owns_some(owned: AbstractSet[Place] | None, places: Mapping[Place, int]) -> bool:
-    return owned is None or not owned.isdisjoint(places)

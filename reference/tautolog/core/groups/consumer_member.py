@@ -36,6 +36,15 @@ class ClassicMember(NamedTuple):
     protocols: Protocols
 
 
+class Process(NamedTuple):
+    """The process of a member of a streams group. The application answers queries at `endpoint`."""
+
+    topology_epoch: int = -1
+    process_id: str = ""
+    endpoint: tuple[str, int] | None = None
+    tags: tuple[tuple[str, str], ...] = ()
+
+
 class Subscription(NamedTuple):
     """The identity of a member, and its wishes: topics, or a regular expression for them, and an assignor."""
 
@@ -48,10 +57,11 @@ class Subscription(NamedTuple):
     rebalance_timeout_ms: int = -1
     assignor: str | None = None
     classic: ClassicMember | None = None
+    process: Process = Process()
 
-    def wants(self) -> tuple[tuple[str, ...], str]:
-        """Return the topics and the regular expression. If they change, the group needs another target assignment."""
-        return self.topics, self.pattern
+    def wants(self) -> tuple[object, ...]:
+        """Return the fields that the assignors use. If they change, the group needs another target assignment."""
+        return self.topics, self.pattern, self.process.topology_epoch, self.process.process_id, self.process.tags
 
 
 class MemberState(IntEnum):

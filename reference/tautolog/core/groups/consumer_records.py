@@ -45,6 +45,8 @@ class Kind(IntEnum):
     SHARE_PARTITIONS = 15
     """Only share groups have this."""
     MATCHES = 16
+    TOPOLOGY = 23
+    """Only streams groups have this."""
 
 
 class ConsumerKey(NamedTuple):

@@ -1,7 +1,7 @@
 """The group coordinator: all groups of this broker.
 
 A request goes through its API module to `joining` or `membership` (classic groups), `heartbeats` (consumer groups), `share_heartbeats`
-(share groups) or `offsets` (all but share groups).
+(share groups), `streams_heartbeats` (streams groups) or `offsets` (all but share groups).
 A group exists while it has members or committed offsets. Its records are in one partition of `__consumer_offsets`,
 and the leader of this partition coordinates the group (see `tautolog.core.journal`).
 """
@@ -9,6 +9,7 @@ and the leader of this partition coordinates the group (see `tautolog.core.journ
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Any, Final
 
 from tautolog.core.channel import BrokerChannel
 from tautolog.core.configs.broker import BrokerConfig
@@ -17,7 +18,9 @@ from tautolog.core.groups.classic_group import ClassicGroup
 from tautolog.core.groups.classic_members import ClassicMembers
 from tautolog.core.groups.consumer_group import ConsumerGroup
 from tautolog.core.groups.consumer_records import ConsumerKey
+from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.group import CommittedOffset, Group
+from tautolog.core.groups.heartbeat_steps import HeartbeatSteps
 from tautolog.core.groups.heartbeats import Heartbeats
 from tautolog.core.groups.joining import Joining
 from tautolog.core.groups.membership import Membership
@@ -29,6 +32,9 @@ from tautolog.core.groups.share_heartbeats import ShareHeartbeats
 from tautolog.core.groups.share_offsets import ShareOffsets
 from tautolog.core.groups.share_records import ShareKey
 from tautolog.core.groups.share_states import ShareStates
+from tautolog.core.groups.streams_group import StreamsGroup
+from tautolog.core.groups.streams_heartbeats import StreamsHeartbeats
+from tautolog.core.groups.streams_records import StreamsKey
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import Journal, Replay, partition_of
 from tautolog.core.metadata.names import OFFSETS_TOPIC
@@ -40,6 +46,12 @@ from tautolog.core.runtime import Runtime
 from tautolog.core.share.states import States
 from tautolog.core.situations import Situation
 from tautolog.core.topic_creation import TopicCreation
+
+_GROUP_CLASSES: Final[dict[type[ConsumerKey], type[EpochGroup]]] = {
+    ConsumerKey: ConsumerGroup,
+    ShareKey: ShareGroup,
+    StreamsKey: StreamsGroup,
+}
 
 
 class GroupCoordinator:
@@ -66,6 +78,12 @@ class GroupCoordinator:
         states = ShareStates(States(runtime, metadata, config, brokers), topic_creation)
         self.share_heartbeats = ShareHeartbeats(runtime, metadata, config, self.groups, self.journal, states)
         self.share_offsets = ShareOffsets(metadata, self.groups, self.journal, self.share_heartbeats, states, brokers)
+        self.streams_heartbeats = StreamsHeartbeats(
+            runtime, metadata, config, self.groups, self.journal, self.rebalances, topic_creation
+        )
+        self._steps: dict[str, HeartbeatSteps[Any]] = {
+            steps.group_class.type: steps for steps in (self.heartbeats, self.share_heartbeats, self.streams_heartbeats)
+        }
         classic_members = ClassicMembers(metadata, config, self.heartbeats)
         self.joining = Joining(runtime, config, self.groups, self.journal, self.rebalances, classic_members)
         self.membership = Membership(runtime, self.groups, self.journal, self.rebalances, classic_members)
@@ -83,8 +101,8 @@ class GroupCoordinator:
             self._check_later()
         for topic in changes.deleted:
             self.offsets.topic_deleted(topic.name)
-        self.heartbeats.changed(changes)
-        self.share_heartbeats.changed(changes)
+        for steps in self._steps.values():
+            steps.changed(changes)
         self.journal.changed(changes)
 
     def _unload(self, index: int | None) -> None:
@@ -117,10 +135,8 @@ class GroupCoordinator:
                 self.offsets.open.add(index, producer_id, log_offset, self._decode(index, [(raw, value)])[1])
         largest = self._config.get_int("group.max.size")
         for group in groups.values():
-            if isinstance(group, ConsumerGroup):
-                self.heartbeats.loaded(group)
-            elif isinstance(group, ShareGroup):
-                self.share_heartbeats.loaded(group)
+            if isinstance(group, EpochGroup):
+                self._steps[group.type].loaded(group)
             elif isinstance(group, ClassicGroup):
                 for member in group.members.values():
                     self.rebalances.expect(group, member, member.session_timeout_ms)
@@ -141,7 +157,7 @@ class GroupCoordinator:
                 if isinstance(key, GroupKey):
                     groups[key.group_id] = read_group(key.group_id, value)
                 elif isinstance(key, ConsumerKey):
-                    kind = ShareGroup if isinstance(key, ShareKey) else ConsumerGroup
+                    kind = _GROUP_CLASSES[type(key)]
                     group = groups.get(key.group_id)
                     if not isinstance(group, kind):
                         group = groups[key.group_id] = kind(key.group_id, self._runtime.without)
@@ -174,10 +190,8 @@ class GroupCoordinator:
 
     def _close(self, group: Group, error: ErrorCode) -> None:
         """Forget a group that was deleted or has moved. Its waiting requests get this error."""
-        if isinstance(group, ConsumerGroup):
-            self.heartbeats.unloaded(group)
-        elif isinstance(group, ShareGroup):
-            self.share_heartbeats.unloaded(group)
+        if isinstance(group, EpochGroup):
+            self._steps[group.type].unloaded(group)
         elif isinstance(group, ClassicGroup):
             self.rebalances.close(group, error)
         del self.groups[group.group_id]

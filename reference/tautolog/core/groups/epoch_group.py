@@ -1,11 +1,11 @@
-"""The common part of consumer groups (KIP-848) and share groups (KIP-932): epochs, members and assignments.
+"""The common part of consumer groups (KIP-848), share groups (KIP-932) and streams groups (KIP-1071): epochs, members and assignments.
 
     group epoch         increases with each change of the members, their subscriptions or the topics
     assignment epoch    the group epoch for which the coordinator has computed the target assignment
     member epoch        the assignment epoch that a member has reached
 
 Each change is also a record. `unwritten` has the records that are not in the log yet. If they cannot be written, `undo` takes the changes
-back. `consumer_records` and `share_records` have the formats.
+back. `consumer_records`, `share_records` and `streams_records` have the formats.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 `classic_group` has the groups whose members rebalance together. `consumer_group` has those of KIP-848, which the coordinator
 rebalances member by member. Offsets are stored, fetched and deleted in the same way for both. `share_group` has the groups whose members
-read the same partitions together. They have no committed offsets.
+read the same partitions together. They have no committed offsets. `streams_group` has the groups of Kafka Streams applications.
 """
 
 from __future__ import annotations

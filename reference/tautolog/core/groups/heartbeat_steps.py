@@ -1,4 +1,4 @@
-"""The steps of a heartbeat that consumer groups (KIP-848) and share groups (KIP-932) have in common.
+"""The steps of a heartbeat that consumer groups (KIP-848), share groups (KIP-932) and streams groups (KIP-1071) have in common.
 
 1. The member is added or changed. If its subscription or the topics have changed, the group epoch increases.
 2. If the target assignment is older than the group epoch, it is computed again. This happens at most once in an interval of a second, so
@@ -12,11 +12,11 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from hashlib import blake2b
-from typing import ClassVar, Final, Generic, NamedTuple, TypeVar
+from typing import ClassVar, Final, Generic, NamedTuple, TypeVar, cast
 
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.configs.definitions import Resource
+from tautolog.core.configs.definitions import Resource, Value
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.assignors import Readers, Target
 from tautolog.core.groups.consumer_member import Subscription
@@ -89,8 +89,9 @@ class HeartbeatSteps(ABC, Generic[G]):
             return
         topics = self._metadata.image.topics
         known = [topics[name] for name in sorted(group.subscribed()) if name in topics]
-        text = "".join(f"{topic.topic_id.hex()}:{len(topic.partitions)} " for topic in known).encode()
-        topics_hash = int.from_bytes(blake2b(text, digest_size=8).digest(), "big", signed=True) if known else 0
+        text = "".join(f"{topic.topic_id.hex()}:{len(topic.partitions)} " for topic in known)
+        text += self._assignor_configs(group)
+        topics_hash = int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), "big", signed=True) if known else 0
         if changed or topics_hash != group.topics_hash:
             group.set_epoch(group.epoch + 1, topics_hash)
         self._checked.add(group.group_id)
@@ -112,6 +113,10 @@ class HeartbeatSteps(ABC, Generic[G]):
             if places != group.targets.get(member_id):
                 group.set_target(member_id, places)
         group.set_assignment_epoch(group.epoch, now_ms)
+
+    def _assignor_configs(self, group: G) -> str:  # noqa: ARG002  # subclasses use it
+        """Return the configs whose change needs another target assignment, as a text."""
+        return ""
 
     @abstractmethod
     def _targets(self, group: G, readers: Readers) -> Target:
@@ -192,9 +197,12 @@ class HeartbeatSteps(ABC, Generic[G]):
         self._checked.discard(group.group_id)
 
     def _setting(self, group_id: str, name: str) -> int:
-        """Return a config of the group."""
+        """Return a config of the group that is a number."""
+        return cast("int", self._value(group_id, name))
+
+    def _value(self, group_id: str, name: str) -> Value | None:
         overrides = self._metadata.image.configs.get((Resource.GROUP, group_id), {})
-        return effective.group_int(self._config, overrides, name)
+        return effective.group_value(self._config, overrides, name)
 
 
 def _order(item: tuple[str, Subscription]) -> tuple[bool, str]:

@@ -1,13 +1,12 @@
 """ConsumerGroupHeartbeat: the only request that members of a consumer group need to join, to rebalance and to leave (KIP-848).
 
 `heartbeat_steps` explains the steps of a heartbeat. In the last one, the member revokes partitions before another one gets them
-(`ConsumerGroup.reconcile`).
+(`ExclusiveGroup.reconcile`).
 """
 
 from __future__ import annotations
 
 from base64 import urlsafe_b64encode
-from collections.abc import Set as AbstractSet
 from typing import Final, cast
 
 from tautolog.core.configs.broker import BrokerConfig
@@ -17,21 +16,18 @@ from tautolog.core.groups.assignors import ASSIGNORS, Readers, Target
 from tautolog.core.groups.classic_group import ClassicGroup
 from tautolog.core.groups.consumer_group import ConsumerGroup
 from tautolog.core.groups.consumer_member import (
-    LEFT,
-    LEFT_FOR_A_MOMENT,
-    NOTHING,
     Assignment,
-    MemberState,
     Place,
     Subscription,
     by_topic,
 )
 from tautolog.core.groups.conversion import can_downgrade, downgraded, upgraded
-from tautolog.core.groups.heartbeat_steps import JOINING, Configs, HeartbeatSteps, Refused
+from tautolog.core.groups.epoch_group import EpochGroup
+from tautolog.core.groups.exclusive_steps import ExclusiveSteps, identity, invalid_identity
+from tautolog.core.groups.heartbeat_steps import JOINING, Configs, Refused
 from tautolog.core.groups.rebalances import Rebalances
 from tautolog.core.groups.records import group_key, group_value, too_long
 from tautolog.core.groups.sessions import Sessions
-from tautolog.core.groups.share_group import ShareGroup
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import Journal
 from tautolog.core.messages import consumer_group_heartbeat as messages
@@ -47,7 +43,7 @@ from tautolog.core.runtime import Runtime
 _CLIENT_CHOOSES_ID: Final = 1
 
 
-class Heartbeats(HeartbeatSteps[ConsumerGroup]):
+class Heartbeats(ExclusiveSteps[ConsumerGroup]):
     """The consumer groups of this broker. `groups` is the coordinator's table."""
 
     group_class = ConsumerGroup
@@ -65,8 +61,7 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
         journal: Journal,
         rebalances: Rebalances,
     ) -> None:
-        super().__init__(runtime, metadata, config, groups, journal)
-        self._rebalances = rebalances
+        super().__init__(runtime, metadata, config, groups, journal, rebalances)
         self._checks_permissions = bool(config.get_str("authorizer.class.name"))
         self.steps = Sessions(runtime, self._expired)
         """The time in which classic members must send their next JoinGroup or SyncGroup."""
@@ -79,7 +74,8 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
         try:
             self._check_request(body, request.version)
             if body.member_epoch < 0:
-                return self._leave(body)
+                self._leave(self._group(body.group_id, joins=False), body)
+                return ConsumerGroupHeartbeatResponse(member_id=body.member_id, member_epoch=body.member_epoch)
             return self._beat(body, peer.host, request.client_id or "", request.may_use)
         except Refused as refused:
             return ConsumerGroupHeartbeatResponse(error_code=refused.error, error_message=refused.text)
@@ -87,27 +83,15 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
     def _check_request(self, body: ConsumerGroupHeartbeatRequest, version: int) -> None:
         """Raise `Refused` if a field is missing or invalid."""
         joins = body.member_epoch == JOINING
-        wrong = None
-        if not body.group_id:
-            wrong = "the group id is empty"
-        elif "" in {body.instance_id, body.rack_id}:
-            wrong = "the instance id or the rack id is empty"
-        elif not body.member_id and (not joins or version >= _CLIENT_CHOOSES_ID):
+        wrong = invalid_identity(body)
+        if not body.member_id and (not joins or version >= _CLIENT_CHOOSES_ID):
             wrong = "the member id is empty"
-        elif body.member_epoch < LEFT_FOR_A_MOMENT:
-            wrong = "the member epoch is invalid"
-        elif body.member_epoch == LEFT_FOR_A_MOMENT and body.instance_id is None:
-            wrong = "only a static member can leave for a moment"
-        elif joins and body.rebalance_timeout_ms == -1:
-            wrong = "a joining member must send its rebalance timeout"
         elif joins and (body.topic_partitions is None or body.topic_partitions):
             wrong = "a joining member must send an empty list of partitions"
         elif joins and body.subscribed_topic_names is None and body.subscribed_topic_regex is None:
             wrong = "a joining member must send a subscription"
-        elif any(
-            text is not None and too_long(text) for text in (body.group_id, body.member_id, body.subscribed_topic_regex)
-        ):
-            wrong = "a field is too long"
+        elif too_long(body.subscribed_topic_regex or ""):
+            wrong = "the regular expression is too long"
         if wrong is not None:
             raise Refused(ErrorCode.INVALID_REQUEST, f"Invalid heartbeat: {wrong}.")
         known = self._config.get_list("group.consumer.assignors")
@@ -126,7 +110,7 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
         member_id = body.member_id or self.new_id()
         owned = None if body.topic_partitions is None else _places(body.topic_partitions)
         try:
-            self._find_member(group, member_id, body, owned)
+            self._find_member(group, member_id, body, owned, self._config.get_int("group.consumer.max.size"))
             member = _subscription(group.members.get(member_id, Subscription()), body, client_host, client_id)
             if member.pattern and self._checks_permissions:
                 if member.pattern not in group.may_use:
@@ -161,7 +145,7 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
         group = self._groups.get(group_id)
         if isinstance(group, ConsumerGroup):
             return group
-        if not joins or isinstance(group, ShareGroup):
+        if not joins or isinstance(group, EpochGroup):
             raise Refused(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} is not a consumer group.")
         if not isinstance(group, ClassicGroup):
             return ConsumerGroup(group_id, self._runtime.without)
@@ -169,63 +153,6 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
             return upgraded(group, self._metadata.image, self._config, self._runtime.without)
         except RecordsError:
             raise Refused(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} uses the classic protocol.") from None
-
-    def _find_member(
-        self,
-        group: ConsumerGroup,
-        member_id: str,
-        body: ConsumerGroupHeartbeatRequest,
-        owned: AbstractSet[Place] | None,
-    ) -> None:
-        """Raise `Refused` unless the member may send this request. A static member that comes back gets its place."""
-        joins = body.member_epoch == JOINING
-        holder = None if body.instance_id is None else group.static.get(body.instance_id)
-        if joins:
-            full = len(group.members) >= self._config.get_int("group.consumer.max.size")
-            if full and member_id not in group.members and holder is None:
-                raise Refused(ErrorCode.GROUP_MAX_SIZE_REACHED, "The group is full.")
-            if holder is not None and holder != member_id:
-                self.replace(group, holder, member_id, classic=False)
-            return
-        _check_holder(member_id, body.instance_id, holder)
-        if member_id not in group.members:
-            raise Refused(ErrorCode.UNKNOWN_MEMBER_ID, f"Member {member_id} is not in the group.")
-        current = group.assignments[member_id]
-        repeated = (
-            body.member_epoch == current.previous_epoch and owned is not None and owned <= current.assigned.keys()
-        )
-        if body.member_epoch != current.epoch and (body.member_epoch > current.epoch or not repeated):
-            text = f"The member epoch is {current.epoch}, not {body.member_epoch}. The member must join again."
-            raise Refused(ErrorCode.FENCED_MEMBER_EPOCH, text)
-
-    @staticmethod
-    def replace(group: ConsumerGroup, old_id: str, new_id: str, *, classic: bool) -> None:
-        """A static member is back with a new id and gets its partitions.
-
-        If both processes use the new protocol, the old one must have left.
-        """
-        current, target = group.assignments[old_id], group.targets.get(old_id, frozenset())
-        if current.epoch != LEFT_FOR_A_MOMENT and not classic and group.members[old_id].classic is None:
-            raise Refused(ErrorCode.UNRELEASED_INSTANCE_ID, f"Member {old_id} still uses this instance id.")
-        member = group.members[old_id]
-        group.remove(old_id)
-        group.set_member(new_id, member)
-        group.set_target(new_id, target)
-        group.set_assignment(new_id, Assignment(assigned=current.assigned))
-
-    def advance(
-        self, group: ConsumerGroup, member_id: str, member: Subscription, owned: AbstractSet[Place] | None
-    ) -> tuple[Assignment, Assignment]:
-        """Do the three steps for one member. Return its old and its new assignment. If it is `Refused`, nothing has changed."""
-        before = group.assignments.get(member_id, NOTHING)
-        self._change(group, member_id, member)
-        group.reconcile(member_id, owned)
-        self._write(group)
-        current = group.assignments[member_id]
-        if current is not before and current.state is MemberState.UNREVOKED_PARTITIONS and member.classic is None:
-            self._expect_revocation(group, member_id, current)
-        self.expect(group, member_id)
-        return before, current
 
     def check_topics(self, group: ConsumerGroup, *, changed: bool) -> None:
         """See `HeartbeatSteps.check_topics`. Also find the topics that match regular expressions."""
@@ -258,24 +185,6 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
 
     # -- leaving
 
-    def _leave(self, body: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse:
-        """A member leaves. A static member can leave for a moment: then it keeps its partitions until its session expires."""
-        group = self._group(body.group_id, joins=False)
-        member_id, instance_id = body.member_id, body.instance_id
-        _check_holder(member_id, instance_id, None if instance_id is None else group.static.get(instance_id))
-        if member_id not in group.members:
-            raise Refused(ErrorCode.UNKNOWN_MEMBER_ID, f"Member {member_id} is not in the group.")
-        if body.member_epoch == LEFT:
-            error = self.remove(group, member_id)
-            if error:
-                raise Refused(error)
-        else:
-            current = group.assignments[member_id]
-            away = Assignment(LEFT_FOR_A_MOMENT, current.epoch, assigned=current.assigned)
-            group.set_assignment(member_id, away)
-            self._write(group)
-        return ConsumerGroupHeartbeatResponse(member_id=member_id, member_epoch=body.member_epoch)
-
     def _write_removal(self, group: ConsumerGroup) -> ErrorCode:
         return self.downgrade(group) if can_downgrade(group, self._config) else super()._write_removal(group)
 
@@ -307,34 +216,6 @@ class Heartbeats(HeartbeatSteps[ConsumerGroup]):
         super()._forget(group_id, member_id)
         self.steps.forget(group_id, member_id)
 
-    def _expect_revocation(self, group: ConsumerGroup, member_id: str, current: Assignment) -> None:
-        """Remove the member if it has not revoked its partitions within its rebalance timeout."""
-
-        def overdue() -> None:
-            known = self._groups.consumer(group.group_id)
-            if known is not None and known.assignments.get(member_id) is current:
-                self._expired(group.group_id, member_id)
-
-        self._runtime.after(group.members[member_id].rebalance_timeout_ms, overdue)
-
-    # -- the coordinator moves
-
-    def loaded(self, group: ConsumerGroup) -> None:
-        """See `HeartbeatSteps.loaded`."""
-        super().loaded(group)
-        for member_id, current in group.assignments.items():
-            if current.state is MemberState.UNREVOKED_PARTITIONS:
-                self._expect_revocation(group, member_id, current)
-
-    def _write(self, group: ConsumerGroup) -> None:
-        """See `HeartbeatSteps._write`. If the group was a classic one, its members must join again."""
-        before = self._groups.classic(group.group_id)
-        super()._write(group)
-        if before is not None:
-            self._rebalances.close(before, ErrorCode.REBALANCE_IN_PROGRESS)
-            for member_id in before.members:
-                self.expect(group, member_id)
-
 
 def _check_pattern(pattern: str) -> None:
     try:
@@ -343,29 +224,15 @@ def _check_pattern(pattern: str) -> None:
         raise Refused(ErrorCode.INVALID_REGULAR_EXPRESSION, str(error)) from None
 
 
-def _check_holder(member_id: str, instance_id: str | None, holder: str | None) -> None:
-    """Raise `Refused` unless this member is the current one with its instance id."""
-    if instance_id is None or holder == member_id:
-        return
-    if holder is None:
-        raise Refused(ErrorCode.UNKNOWN_MEMBER_ID, f"No member has the instance id {instance_id}.")
-    raise Refused(ErrorCode.FENCED_INSTANCE_ID, f"Member {holder} has the instance id {instance_id} now.")
-
-
 def _subscription(
     before: Subscription, body: ConsumerGroupHeartbeatRequest, client_host: str, client_id: str
 ) -> Subscription:
     """Return the data of a member. Fields that the request leaves out have not changed."""
     names, regex = body.subscribed_topic_names, body.subscribed_topic_regex
-    return Subscription(
-        before.instance_id if body.instance_id is None else body.instance_id,
-        before.rack_id if body.rack_id is None else body.rack_id,
-        client_id,
-        client_host,
-        before.topics if names is None else tuple(sorted(set(names))),
-        before.pattern if regex is None else regex,
-        before.rebalance_timeout_ms if body.rebalance_timeout_ms == -1 else body.rebalance_timeout_ms,
-        before.assignor if body.server_assignor is None else body.server_assignor,
+    return identity(before, body, client_host, client_id)._replace(
+        topics=before.topics if names is None else tuple(sorted(set(names))),
+        pattern=before.pattern if regex is None else regex,
+        assignor=before.assignor if body.server_assignor is None else body.server_assignor,
     )
 
 

@@ -21,11 +21,13 @@ from tautolog.core.groups.applicant import Applicant
 from tautolog.core.groups.classic_group import ClassicGroup, GroupState
 from tautolog.core.groups.classic_members import ClassicMembers
 from tautolog.core.groups.consumer_group import ConsumerGroup
+from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import Group
 from tautolog.core.groups.members import Member
 from tautolog.core.groups.rebalances import NEW_MEMBER_WAIT_MS, Rebalances
 from tautolog.core.groups.records import group_key, group_value, too_long
 from tautolog.core.groups.share_group import ShareGroup
+from tautolog.core.groups.streams_group import StreamsGroup
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import Journal
 from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupResponse
@@ -74,7 +76,7 @@ class Joining:
         if error:
             return join_refused(error)
         group = self._groups.get(group_id)
-        if isinstance(group, ShareGroup):
+        if isinstance(group, ShareGroup) or (isinstance(group, StreamsGroup) and not group.is_empty()):
             return join_refused(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
         if not isinstance(group, ClassicGroup):
             if isinstance(group, ConsumerGroup) and not group.is_empty():
@@ -93,10 +95,10 @@ class Joining:
         return self._known(group, applicant) if member_id else self._unknown(group, applicant)
 
     def _create(self, group_id: str, before: Group | None) -> tuple[ErrorCode, ClassicGroup]:
-        """Create a group. If a consumer group has no members any more, the new group gets its offsets."""
+        """Create a group. If a consumer group or a streams group has no members any more, the new group gets its offsets."""
         group = ClassicGroup(group_id, self._runtime.now.wall_ms)
         records: list[Pair] = [(group_key(group_id), group_value(group))]
-        if isinstance(before, ConsumerGroup):
+        if isinstance(before, ExclusiveGroup):
             group.offsets = before.offsets
             records = [*before.tombstones(), *records]
         error = self._journal.write(group_id, records)

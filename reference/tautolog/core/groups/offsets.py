@@ -14,9 +14,9 @@ from typing import Final
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic_group import ClassicGroup, GroupState
-from tautolog.core.groups.consumer_group import ConsumerGroup
 from tautolog.core.groups.consumer_member import Place
 from tautolog.core.groups.epoch_group import EpochGroup
+from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import CONSUMER, CommittedOffset, Group
 from tautolog.core.groups.open_offsets import OpenOffsets
 from tautolog.core.groups.rebalances import Rebalances
@@ -85,11 +85,11 @@ class Offsets:
             return ErrorCode.UNKNOWN_MEMBER_ID  # a simple commit, and the group has members
         if isinstance(group, ClassicGroup):
             return self._check_generation(group, generation, member_id, instance_id)
-        assert isinstance(group, ConsumerGroup)
+        assert isinstance(group, ExclusiveGroup)
         return self._check_epoch(version, group, generation, member_id, places)
 
     def _check_epoch(
-        self, version: int, group: ConsumerGroup, epoch: int, member_id: str, places: Collection[Place]
+        self, version: int, group: ExclusiveGroup, epoch: int, member_id: str, places: Collection[Place]
     ) -> ErrorCode:
         if member_id not in group.members:
             return ErrorCode.UNKNOWN_MEMBER_ID
@@ -183,7 +183,7 @@ class Offsets:
         group = self._groups.get(group_id)
         if group is None or isinstance(group, ClassicGroup) or (member_id is None and epoch < 0):
             return ErrorCode.NONE
-        if not isinstance(group, ConsumerGroup):
+        if not isinstance(group, ExclusiveGroup):
             return ErrorCode.GROUP_ID_NOT_FOUND
         current = group.assignments.get(member_id or "")
         if current is None:
@@ -209,7 +209,7 @@ class Offsets:
         group = self._groups.get(group_id)
         if group is None or isinstance(group, ShareGroup):
             return ErrorCode.GROUP_ID_NOT_FOUND
-        if not group.is_empty() and group.protocol_type != CONSUMER:
+        if isinstance(group, ClassicGroup) and not group.is_empty() and group.protocol_type != CONSUMER:
             return ErrorCode.NON_EMPTY_GROUP
         return ErrorCode.NONE
 

@@ -19,6 +19,7 @@ from tautolog.core.groups.group import CommittedOffset
 from tautolog.core.groups.members import Member
 from tautolog.core.groups.reader import Reader
 from tautolog.core.groups.share_records import read_share_key
+from tautolog.core.groups.streams_records import read_streams_key
 from tautolog.core.messages._base import ZERO_UUID, Buffer
 from tautolog.core.records.varint import write_compact_string
 
@@ -126,7 +127,7 @@ def read_key(raw: Buffer) -> OffsetKey | GroupKey | ConsumerKey | None:
         return OffsetKey(reader.string(), reader.string(), reader.int32())
     if kind == 2:
         return GroupKey(reader.string())
-    return read_share_key(kind, reader) or read_consumer_key(kind, reader)
+    return read_share_key(kind, reader) or read_streams_key(kind, reader) or read_consumer_key(kind, reader)
 
 
 def read_offset(raw: Buffer) -> CommittedOffset:

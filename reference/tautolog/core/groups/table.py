@@ -6,6 +6,7 @@ from tautolog.core.groups.classic_group import ClassicGroup
 from tautolog.core.groups.consumer_group import ConsumerGroup
 from tautolog.core.groups.group import Group
 from tautolog.core.groups.share_group import ShareGroup
+from tautolog.core.groups.streams_group import StreamsGroup
 
 
 class Groups(dict[str, Group]):
@@ -25,3 +26,8 @@ class Groups(dict[str, Group]):
         """Return the group if it is a share group."""
         group = self.get(group_id)
         return group if isinstance(group, ShareGroup) else None
+
+    def streams(self, group_id: str) -> StreamsGroup | None:
+        """Return the group if it is a streams group."""
+        group = self.get(group_id)
+        return group if isinstance(group, StreamsGroup) else None

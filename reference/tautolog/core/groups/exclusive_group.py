@@ -1,0 +1,132 @@
+"""The common part of consumer groups (KIP-848) and streams groups (KIP-1071): at most one member has each partition or active task.
+
+    state          meaning                                                   ends when
+    Empty          no members; offsets may exist                             a member joins
+    Assigning      the target assignment is older than the group epoch       the coordinator computes it
+    Reconciling    some members do not have their target assignment yet      they have revoked and received partitions
+    Stable         each member has its target assignment                     the group epoch increases
+
+`epoch_group` explains the epochs. The group moves each member on its own, with the answers to its heartbeats (`reconcile`). First, the
+member revokes the partitions that another member will get. A partition is in use until the member confirms this. Only then the other
+member gets it. The model `groups-848` proves this.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from collections.abc import Set as AbstractSet
+
+from tautolog.core.groups.consumer_member import NOTHING, Assignment, MemberState, Place, Subscription
+from tautolog.core.groups.epoch_group import EpochGroup
+from tautolog.core.protections import Protection
+
+
+class ExclusiveGroup(EpochGroup):
+    """One group. `without` are the protections that a simulation has switched off."""
+
+    __slots__ = ("in_use", "static")
+
+    def __init__(self, group_id: str, without: frozenset[Protection] = frozenset()) -> None:
+        super().__init__(group_id, without)
+        self.static: dict[str, str] = {}
+        """Instance id to member id."""
+        self.in_use: dict[Place, str] = {}
+        """The member that has each partition or has not revoked it yet."""
+
+    # -- questions
+
+    def state_name(self) -> str:
+        """Return the state; see the table above."""
+        if not self.members:
+            return "Empty"
+        if self.epoch > self.assignment_epoch:
+            return "Assigning"
+        settled = all(
+            one.state is MemberState.STABLE and one.epoch == self.assignment_epoch for one in self.assignments.values()
+        )
+        return "Stable" if settled else "Reconciling"
+
+    def offsets_can_expire(self) -> bool:
+        """See `Group.offsets_can_expire`."""
+        return True
+
+    def may_commit(self, member_id: str, epoch: int, places: Iterable[Place]) -> bool:
+        """Return whether a member may commit offsets of these partitions (`accepted` in the model).
+
+        It must have had them since the epoch in its request, or since an earlier one.
+        """
+        if Protection.MEMBER_EPOCH_FENCE in self.without:
+            return True
+        current = self.assignments[member_id]
+        if Protection.KIP_1251_ASSIGNMENT_EPOCH in self.without:
+            return epoch == current.epoch
+        return 0 <= epoch <= current.epoch and all(
+            current.assigned.get(place, current.revoking.get(place, epoch + 1)) <= epoch for place in places
+        )
+
+    # -- changes
+
+    def set_member(self, member_id: str, member: Subscription | None) -> None:
+        """See `EpochGroup.set_member`."""
+        before = self.members.get(member_id)
+        super().set_member(member_id, member)
+        if before is not None and before.instance_id is not None and self.static.get(before.instance_id) == member_id:
+            del self.static[before.instance_id]
+        if member is not None and member.instance_id is not None:
+            self.static[member.instance_id] = member_id
+
+    def set_assignment(self, member_id: str, new: Assignment | None) -> None:
+        """See `EpochGroup.set_assignment`."""
+        before = self.assignments.get(member_id)
+        super().set_assignment(member_id, new)
+        has: Mapping[Place, int] = {} if new is None else {**new.assigned, **new.revoking}
+        self.in_use.update(dict.fromkeys(has, member_id))
+        if before is not None:
+            released = (*before.assigned, *before.revoking)
+            if Protection.KAFKA_16147_PARTITION_EPOCH not in self.without:
+                released = tuple(place for place in released if place not in has)
+            elif new is not None:
+                released = tuple(place for place in released if place not in has or place in before.revoking)
+            for place in released:
+                self.in_use.pop(place, None)
+
+    # -- reconciliation
+
+    def reconcile(self, member_id: str, owned: AbstractSet[Place] | None) -> None:
+        """Move a member one step towards its target, if this is possible now.
+
+        `owned` are the partitions that the member still owns, or None if its request does not say this.
+        """
+        current = self.assignments.get(member_id, NOTHING)
+        if current.state is MemberState.STABLE and current.epoch == self.assignment_epoch:
+            return
+        if current.revoking and _owns_some(owned, current.revoking):
+            return
+        new = self._next(member_id, current, self.targets.get(member_id, frozenset()), owned)
+        if new != current:
+            self.set_assignment(member_id, new)
+
+    def _next(
+        self, member_id: str, current: Assignment, target: frozenset[Place], owned: AbstractSet[Place] | None
+    ) -> Assignment:
+        kept = {place: epoch for place, epoch in current.assigned.items() if place in target}
+        lost = {place: epoch for place, epoch in current.assigned.items() if place not in target}
+        if lost and _owns_some(owned, lost):  # `request_revocation` in the model
+            return Assignment(current.epoch, current.epoch, MemberState.UNREVOKED_PARTITIONS, kept, lost)
+        # `advance_member_epoch` in the model
+        free = {place: self.assignment_epoch for place in sorted(target - kept.keys()) if self._free(place, member_id)}
+        complete = len(kept) + len(free) == len(target)
+        state = MemberState.STABLE if complete else MemberState.UNRELEASED_PARTITIONS
+        return Assignment(self.assignment_epoch, current.epoch, state, {**kept, **free})
+
+    def can_get_more(self, member_id: str) -> bool:
+        """Return whether a partition that the member waits for is free now."""
+        missing = self.targets.get(member_id, frozenset()) - self.assignments[member_id].assigned.keys()
+        return any(self._free(place, member_id) for place in missing)
+
+    def _free(self, place: Place, member_id: str) -> bool:
+        return self.in_use.get(place, member_id) == member_id or Protection.KIP_848_WITHHOLD_UNRELEASED in self.without
+
+
+def _owns_some(owned: AbstractSet[Place] | None, places: Mapping[Place, int]) -> bool:
+    return owned is None or not owned.isdisjoint(places)
