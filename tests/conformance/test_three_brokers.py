@@ -15,9 +15,7 @@ from tautolog.campaign.demo.broker import Brokers
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    configs = {
-        name.replace(".", "_"): int(value) for name, value in (runner.SETTINGS | runner.CLUSTER_SETTINGS).items()
-    }
+    configs = {name.replace(".", "_"): value for name, value in (runner.SETTINGS | runner.CLUSTER_SETTINGS).items()}
     brokers = Brokers(tmp_path_factory.mktemp("brokers"), 3, **configs)
     brokers.start()
     yield Ours(brokers)

@@ -1,8 +1,8 @@
-"""`tautolog group`: list, describe, reset and delete the consumer groups of a Kafka cluster."""
+"""`tautolog group`: list, describe, reset and delete the groups of a Kafka cluster."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -13,14 +13,17 @@ from tautolog.cli.reading.link import Link
 from tautolog.cli.remote import Cluster, Failed, cluster_options, with_retries
 from tautolog.cli.topic import HELP
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import alter_share_group_offsets as share
 
 if TYPE_CHECKING:
     from kafka import KafkaAdminClient, TopicPartition
 
+ALTER_SHARE_OFFSETS: Final = 91, 0, 0
+
 
 @click.group(context_settings=HELP)
 def group() -> None:
-    """List, describe, reset and delete consumer groups."""
+    """List, describe, reset and delete groups: classic, consumer, share and streams groups."""
 
 
 @group.command("list")
@@ -88,20 +91,20 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, with_members: bool, as
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def reset(name: str, *, cluster: Cluster, topics: tuple[str, ...], target: str, dry_run: bool, as_json: bool) -> None:
-    """Change the committed offsets of a group that has no members."""
+    """Change the committed offsets of a group that has no members. For a share group, change its start offsets."""
     position = positions.parse(target, "--to")
     with cluster.admin() as admin:
         places = [place for text in topics for place in _places(admin, cluster, text)]
-        _refuse_members(admin, cluster, name)
+        link = Link(cluster, admin)
+        found = _read_empty(link, name)
         starts, ends = positions.bounds(admin, places)
         offsets = positions.resolve(admin, position, starts, ends)
-        before = with_retries(lambda: admin.list_group_offsets({name: places}))[name]
-        if not dry_run:
+        if not dry_run and found is not None and found.type == "share":
+            _set_start_offsets(link, found, offsets)
+        elif not dry_run:
             _commit(admin, cluster, name, offsets)
-    rows = []
-    for place in places:
-        old = before[place].offset if place in before and before[place].offset >= 0 else None
-        rows.append((place.topic, place.partition, old, offsets[place]))
+    before = {} if found is None else found.offsets
+    rows = [(place.topic, place.partition, before.get(place), offsets[place]) for place in places]
     keys = ("topic", "partition", "before", "after")
     if as_json:
         changes = [dict(zip(keys, row, strict=True)) for row in rows]
@@ -173,12 +176,13 @@ def _places(admin: KafkaAdminClient, cluster: Cluster, text: str) -> list[TopicP
     return [TopicPartition(topic, index) for index in positions.partitions_of(admin, cluster, topic, wanted)]
 
 
-def _refuse_members(admin: KafkaAdminClient, cluster: Cluster, name: str) -> None:
-    """Fail if the group has members. A group that does not exist has none."""
-    found = _read(Link(cluster, admin), name)
+def _read_empty(link: Link, name: str) -> groups.Group | None:
+    """Like `_read`, but fail if the group has members."""
+    found = _read(link, name)
     if found is not None and (found.members or found.state.lower() not in {"empty", "dead"}):
         number = printing.count(len(found.members), "active member") if found.members else "active members"
-        raise Failed(f"group {name} on {cluster} has {number}: stop them before you reset its offsets")
+        raise Failed(f"group {name} on {link.cluster} has {number}: stop them before you reset its offsets")
+    return found
 
 
 def _commit(admin: KafkaAdminClient, cluster: Cluster, name: str, offsets: dict[TopicPartition, int]) -> None:
@@ -188,3 +192,14 @@ def _commit(admin: KafkaAdminClient, cluster: Cluster, name: str, offsets: dict[
     for place, error in with_retries(lambda: admin.alter_group_offsets(name, entries)).items():
         if error.errno:
             raise Failed(cluster.refusal(f"offset of {place.topic}:{place.partition}", error.errno, None))
+
+
+def _set_start_offsets(link: Link, found: groups.Group, offsets: dict[TopicPartition, int]) -> None:
+    topics: dict[str, list[share.AlterShareGroupOffsetsRequestPartition]] = {}
+    for (topic, index), offset in offsets.items():
+        topics.setdefault(topic, []).append(share.AlterShareGroupOffsetsRequestPartition(index, offset))
+    wanted = [share.AlterShareGroupOffsetsRequestTopic(*item) for item in topics.items()]
+    answer = link.ask(found.coordinator, ALTER_SHARE_OFFSETS, share.AlterShareGroupOffsetsRequest(found.name, wanted))
+    for result in (answer, *(part for topic in answer.responses for part in topic.partitions)):
+        if result.error_code:
+            raise Failed(link.cluster.refusal(f"group {found.name}", result.error_code, result.error_message))

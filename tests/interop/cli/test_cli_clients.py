@@ -1,4 +1,4 @@
-"""The commands topic, produce, consume and group with a running broker: output and errors."""
+"""The commands topic, produce, consume, group and features with a running broker: output and errors."""
 
 import json
 import os
@@ -11,8 +11,13 @@ from contextlib import ExitStack
 import pytest
 from click.testing import CliRunner
 
-from support.served import TIMEOUT_S
+from support.raw_client import RawClient
+from support.served import TIMEOUT_S, wait_for
+from support.streams_members import StreamsMember, word_count
 from tautolog.cli.main import tautolog
+from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 
 SECOND_2000 = 946_684_800_000
 
@@ -331,3 +336,60 @@ class TestProcesses:
         assert b"leader epoch" in text
         assert b"retention.ms=-1" in text
         os.close(main)
+
+
+@pytest.fixture(scope="module")
+def own_broker(serve_session):
+    """A broker whose features the tests may change."""
+    settings = {
+        "offsets.topic.num.partitions": "1",
+        "share.coordinator.state.topic.num.partitions": "1",
+        "group.streams.initial.rebalance.delay.ms": "0",
+    }
+    return serve_session(
+        settings=settings | {f"group.{kind}.assignment.interval.ms": "0" for kind in ("share", "streams")}
+    )
+
+
+@pytest.mark.parametrize("kind", ["consumer", "share", "streams"])
+def test_group_of_each_type_is_listed_described_reset_and_deleted(own_broker, kind):
+    shell = Shell(own_broker.bootstrap)
+    key, joining = {
+        "consumer": (68, ConsumerGroupHeartbeatRequest(kind, "a", 0, None, None, 30000, [kind], topic_partitions=[])),
+        "share": (76, ShareGroupHeartbeatRequest(kind, "a", 0, None, [kind])),
+        "streams": (88, StreamsMember(None, kind, "a", word_count(kind)).request()),
+    }[kind]
+
+    def described():
+        return json.loads(shell.ok("group", "describe", kind, "--json"))[0]
+
+    with RawClient(own_broker.address) as client:
+        client.create(kind)
+        client.produce(kind, [b"x"] * 5)
+        client.ask(10, 3, FindCoordinatorRequest(kind))
+        wait_for(
+            lambda: (
+                not client.ask(key, 1, joining).error_code and f"{kind}:0" in described()["members"][0]["partitions"]
+            )
+        )
+        assert dict.fromkeys(["group", "type", "protocol"], kind) | {"state": "Stable"} in json.loads(
+            shell.ok("group", "list", "--json")
+        )
+        assert "still has members" in shell.fails("group", "delete", kind)
+        client.ask(key, 1, type(joining)(kind, "a", -1))
+    shell.ok("group", "reset", kind, "--topic", kind, "--to", 2)
+    assert [(part["committed"], part["lag"]) for part in described()["partitions"]] == [(2, 3)]
+    shell.ok("group", "delete", kind)
+    assert "does not exist" in shell.fails("group", "describe", kind)
+
+
+def test_feature_is_switched_off_and_on(own_broker):
+    shell, joining = Shell(own_broker.bootstrap), StreamsMember(None, "g", "a", word_count("t")).request()
+    assert "add --downgrade" in shell.fails("features", "streams.version=0", code=64)
+    assert "is not a level" in shell.fails("features", "streams.version=on", code=64)
+    assert "levels 0 to 1" in shell.fails("features", "streams.version=2")
+    shell.ok("features", "streams.version=0", "--downgrade")
+    with RawClient(own_broker.address) as client:
+        hint = client.ask(88, 1, joining).error_message
+    shell.ok(*hint.partition("tautolog ")[2].split())
+    assert "streams.version\t1\t0\t1" in shell.ok("features")

@@ -27,12 +27,12 @@ class Brokers:
     for `.`.
     """
 
-    def __init__(self, folder: Path, count: int = 1, defect: str | None = None, **settings: int) -> None:
+    def __init__(self, folder: Path, count: int = 1, defect: str | None = None, **settings: int | str) -> None:
         self.folder = folder
         self.data = folder / "data"
         self.count = count
         self.defect = defect
-        self.settings = {"group_initial_rebalance_delay_ms": 300} | settings
+        self.settings = {"group_initial_rebalance_delay_ms": 300, **settings}
         self.bootstrap = "127.0.0.1:0"
         """The addresses for clients, once the brokers are started."""
         self.processes: list[subprocess.Popen[str]] = []

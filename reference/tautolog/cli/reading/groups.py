@@ -27,7 +27,7 @@ DESCRIBE: Final[dict[str, Any]] = {
     "classic": ((15, 0, 5), DescribeGroupsRequest),
     "consumer": ((69, 0, 1), ConsumerGroupDescribeRequest),
     "share": ((77, 1, 1), ShareGroupDescribeRequest),
-    "streams": ((89, 0, 0), StreamsGroupDescribeRequest),
+    "streams": ((89, 0, 1), StreamsGroupDescribeRequest),
 }
 """The API and the request for each type of group."""
 
