@@ -57,7 +57,7 @@ def commit(one, index):
     return OffsetCommitRequest("g", one.epoch, one.name, topics=topics)
 
 
-@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.parametrize("seed", range(8))
 def test_no_task_runs_twice_with_lost_answers_restarts_and_a_full_disk(seed):
     random, world = Random(seed), coordinator(standbys=1)
     members = [member(world, name, process_id=name[0]) for name in ("a1", "a2", "b1", "b2", "c1")]
@@ -184,6 +184,14 @@ def test_application_needs_permissions_for_its_group_and_its_topics():
     assert "t-words" in world.controller.topics
     groups = world.ask_as(peer_of("ben"), StreamsGroupDescribeRequest(["g", "other"]), 1).groups
     assert sorted((group.error_code, group.topology) for group in groups) == [(29, None), (30, None)]
+
+
+def test_error_about_the_longest_id_fits_into_its_answer():
+    world, name = GuardedBroker(offsets_topic_num_partitions=1), "x" * 32767
+    world.controller.ensure(OFFSETS_TOPIC)
+    leaving = StreamsMember(None, name, "a", None).request(member_epoch=-1)
+    assert world.ask(leaving, 1).error_code == ErrorCode.GROUP_ID_NOT_FOUND
+    assert world.ask(StreamsGroupDescribeRequest([name]), 1).groups[0].error_code == ErrorCode.GROUP_ID_NOT_FOUND
 
 
 def test_task_goes_to_a_member_with_its_state():

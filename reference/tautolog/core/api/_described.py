@@ -32,7 +32,7 @@ def answer_groups(
         if error:
             groups.append(described(error, group_id=group_id))
         elif group is None:
-            groups.append(described(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} not found.", group_id))
+            groups.append(described(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id:.200} not found.", group_id))
         else:
             one = described(
                 group_id=group_id,

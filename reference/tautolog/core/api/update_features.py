@@ -37,7 +37,7 @@ def _answer(broker: Services, request: Request) -> UpdateFeaturesResponse:
     for update in body.feature_updates:
         problem = features.unsupported(image, update.feature, update.max_version_level) or _direction(image, update)
         if problem is not None:
-            text = f"Invalid update version {update.max_version_level} for feature {update.feature}. {problem}"
+            text = f"Invalid update version {update.max_version_level} for feature {update.feature:.200}. {problem}"
             return UpdateFeaturesResponse(0, ErrorCode.INVALID_UPDATE_VERSION, text)
     levels = {update.feature: update.max_version_level for update in body.feature_updates}
     records = [

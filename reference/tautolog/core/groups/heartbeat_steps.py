@@ -38,7 +38,7 @@ class Refused(Exception):  # noqa: N818  # an answer, not a mistake
     def __init__(self, error: ErrorCode, text: str | None = None) -> None:
         super().__init__(text)
         self.error = error
-        self.text = text
+        self.text = text and text[:1000]  # with a very long id, the text would not fit into an answer
 
 
 class Configs(NamedTuple):

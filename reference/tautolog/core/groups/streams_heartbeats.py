@@ -174,7 +174,7 @@ class StreamsHeartbeats(ExclusiveSteps[StreamsGroup]):
         if isinstance(old, StreamsGroup):
             return old
         if not joins or not (old is None or (isinstance(old, ClassicGroup) and old.is_empty())):
-            raise Refused(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id:.200} is not a streams group.")
+            raise Refused(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} is not a streams group.")
         group = StreamsGroup(group_id, self._runtime.without)
         if old is not None:
             group.offsets = old.offsets
