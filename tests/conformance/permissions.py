@@ -16,6 +16,7 @@ from conformance import runner
 from conformance.conversations.producing import batch
 from conformance.talk import KEYS, Closed, Connection, Talk
 from support.permissions import AUTHORIZER, acl, creating, deleting, peer_of
+from support.streams_members import StreamsMember, word_count
 from tautolog.core import api
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
@@ -380,6 +381,9 @@ def permissions_of_members(talk):
         join(talk, f"{kind}_group_heartbeat", "setup", group_id=kind, subscribed_topic_names=["x.secret"])
         note(talk.request(f"{kind}_group_describe", group_ids=[kind, "regex"]))
     talk.ask(*talk.request("describe_share_group_offsets", group_id="share", topics=None), "user-0")
+    joining = StreamsMember(talk.quietly, "streams", "a", word_count("x.secret-missing")).request(), 1
+    note(joining), note(joining, "setup")
+    note(talk.request("streams_group_describe", group_ids=["streams"]))
     note(talk.request("alter_share_group_offsets", group_id="empty"))
     note(talk.request("delete_share_group_offsets", group_id="empty"))
     share = {"group_id": "share", "about": ["x.secret"], "max_records": 10, "acknowledge_types": [1]}

@@ -52,7 +52,7 @@ class TopicCreation:
             topic.configs += [CreatableTopicConfig(*item) for item in (configs or {}).items()]
         self._send(topics, wanted, then)
 
-    def create_with_configs(self, topics: Sequence[CreatableTopic], then: Then) -> None:
+    def create_as_given(self, topics: Sequence[CreatableTopic], then: Then) -> None:
         """Like `create`, for topics with their own partitions and configs."""
         self._send(list(topics), [topic.name for topic in topics], then)
 

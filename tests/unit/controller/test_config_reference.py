@@ -24,4 +24,4 @@ def test_page_marks_the_configs_that_the_code_uses():
     assert "remote.storage.enable" not in topics
     assert "consumer.session.timeout.ms" in groups
     assert "group.consumer.session.timeout.ms" in brokers
-    assert "streams.session.timeout.ms" not in groups
+    assert "streams.num.warmup.replicas" not in groups

@@ -158,7 +158,7 @@ def test_groups_of_every_version_are_decoded(version):
 
 
 def test_keys_of_other_group_protocols_are_ignored():
-    assert read_key(struct.pack(">h", 17) + b"whatever") is None
+    assert read_key(struct.pack(">h", 99) + b"whatever") is None
     assert read_key(group_key("größe")) == GroupKey("größe")
 
 

@@ -402,7 +402,7 @@ def test_loading_skips_and_reports_invalid_records(world):
     world.ask("offset_commit", 9, commit(5))
     partition = next(partition for partition in world.partitions if partition.written)
     partition.append_internal(
-        [(group_key("broken"), b"\0\3\0"), (b"\0\2", b""), (b"\0\21later", b"x"), (None, b"")], world.now
+        [(group_key("broken"), b"\0\3\0"), (b"\0\2", b""), (b"\0\77later", b"x"), (None, b"")], world.now
     )
     world.restart()
     assert list(world.groups.groups) == ["g"]

@@ -202,7 +202,7 @@ class StreamsHeartbeats(ExclusiveSteps[StreamsGroup]):
             group.creation_error = "This client has no permission to create them."
         elif not group.creating:
             group.creating = True
-            self._topic_creation.create_with_configs(missing, created)
+            self._topic_creation.create_as_given(missing, created)
 
     # -- step 2: the target assignment
 
@@ -322,7 +322,7 @@ def _take_topology(group: StreamsGroup, topology: Topology) -> None:
     if group.topology is NO_TOPOLOGY:
         group.set_topology(topology)
     elif topology.epoch >= group.topology.epoch and topology != group.topology:
-        text = "The group has another topology. Use a new application.id, or delete the group."
+        text = "The group has another topology. Use a new application.id, or delete the group and its offsets."
         raise Refused(ErrorCode.INVALID_REQUEST, text)
 
 
