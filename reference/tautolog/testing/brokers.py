@@ -195,6 +195,8 @@ class Kafka(Brokers):
     def end_test(self) -> None:
         """Delete the topics and the groups of the test."""
         self._topics.clear()
+        if self._history is not None:
+            self._history.recording = False  # it would get the events of the next test, which has the same addresses
         self._history = None
         if not self._faulty:
             self._ask("clean")

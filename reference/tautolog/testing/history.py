@@ -138,8 +138,11 @@ class History:
         self.add(sent.process, "ok", "send", lambda: [["send", sent.key, known]])
         self._saw(sent.topic, sent.partition, sent.offset)
 
-    def receive(self, client: Any, records: list[Received]) -> None:
-        """Add the result of a poll."""
+    def receive(self, client: Any, records: list[Received], isolation: str = "read_uncommitted") -> None:
+        """Add the result of a poll.
+
+        A consumer with `read_committed` skips aborted records, and the history does not know which these are. So a gap begins a new poll.
+        """
         if not records:
             return
         process = self._consumers.get(client)
@@ -147,7 +150,8 @@ class History:
             process = self._consumers.setdefault(client, f"consumer-{next(self._consumer_numbers)}")
             self.add(process, "invoke", "subscribe", list)  # a rebalance or a seek can change what it reads next
             self.add(process, "ok", "subscribe", list)
-        self._add_poll(process, records)
+        for part in _split_at_gaps(records) if isolation == "read_committed" else [records]:
+            self._add_poll(process, part)
 
     def fault(self, name: str, brokers: list[int]) -> None:
         """Add the begin or the end of a fault."""
@@ -160,8 +164,9 @@ class History:
     def __iter__(self) -> Iterator[dict[str, Any]]:
         if self.recording:
             self.recording = False
-            self._add_poll(LAST_READ, self._read_all(self._last))
-            self.add("cluster", "info", "final-read", lambda: {"process": LAST_READ})
+            if self._last:
+                self._add_poll(LAST_READ, self._read_all(self._last))
+                self.add("cluster", "info", "final-read", lambda: {"process": LAST_READ})
         return self.events()
 
     def events(self) -> Iterator[dict[str, Any]]:
@@ -196,6 +201,18 @@ class History:
         if partition is not None:
             place = topic, partition
             self._last[place] = max(self._last.get(place, -1), -1 if offset is None else offset)
+
+
+def _split_at_gaps(records: list[Received]) -> list[list[Received]]:
+    parts: list[list[Received]] = [[]]
+    expected: dict[Place, int] = {}
+    for record in records:
+        place = record.topic, record.partition
+        if record.offset > expected.get(place, record.offset):
+            parts.append([])
+        expected[place] = record.offset + 1
+        parts[-1].append(record)
+    return parts
 
 
 def _number(headers: Iterable[tuple[str, Any]] | None) -> int:

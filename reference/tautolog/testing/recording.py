@@ -44,7 +44,7 @@ def wrap_aiokafka(library: ModuleType) -> None:
         return [f"{host}:{port}" for host, port, _ in client.hosts]
 
     def finish(sent: Sent, future: Any) -> None:
-        if not future.cancelled() and future.exception() is None:
+        if not future.cancelled() and future.exception() is None and future.result() is not None:  # None with acks=0
             sent.acknowledged(future.result().partition, future.result().offset)
 
     @functools.wraps(send)
@@ -78,7 +78,7 @@ def wrap_aiokafka(library: ModuleType) -> None:
         polled = await getmany(self, *partitions, **options)
         history = history_of(addresses(self._client))
         if history is not None:
-            history.receive(self, [record for records in polled.values() for record in records])
+            history.receive(self, [record for records in polled.values() for record in records], self._isolation_level)
         return polled
 
     producer.send, consumer.getone, consumer.getmany = recorded_send, recorded_getone, recorded_getmany
@@ -112,7 +112,8 @@ def wrap_kafka_python(library: ModuleType) -> None:
         polled = poll(self, *arguments, **options)
         history = history_of(self.config["bootstrap_servers"])
         if history is not None:
-            history.receive(self, [record for records in polled.values() for record in records])
+            found = [record for records in polled.values() for record in records]
+            history.receive(self, found, self.config["isolation_level"])
         return polled
 
     producer.send, consumer.poll = recorded_send, recorded_poll
@@ -125,8 +126,10 @@ def wrap_confluent(library: ModuleType) -> None:
     Methods of these classes cannot be replaced, because they are written in C. So only new clients are recorded.
     """
 
-    def addresses(arguments: tuple[Any, ...], options: dict[str, Any]) -> str:
-        config = {**(arguments[0] if arguments else options.get("config", {})), **options}
+    def config_of(arguments: tuple[Any, ...], options: dict[str, Any]) -> dict[str, Any]:
+        return {**(arguments[0] if arguments else options.get("config", {})), **options}
+
+    def addresses(config: dict[str, Any]) -> str:
         return str(config.get("bootstrap.servers") or config.get("metadata.broker.list"))
 
     class Producer(library.Producer):  # type: ignore[misc, name-defined]  # the library has no types
@@ -134,15 +137,15 @@ def wrap_confluent(library: ModuleType) -> None:
 
         def __init__(self, *arguments: Any, **options: Any) -> None:
             super().__init__(*arguments, **options)
-            self._addresses = addresses(arguments, options)
+            self.__config = config_of(arguments, options)
 
         def produce(self, topic: str, value: Any = None, *arguments: Any, **options: Any) -> None:
-            history = history_of(self._addresses)
+            history = history_of(addresses(self.__config))
             if history is None:
                 super().produce(topic, value, *arguments, **options)
                 return
             options |= zip(("key", "partition", "on_delivery", "timestamp", "headers"), arguments, strict=False)
-            then = options.pop("callback", None) or options.pop("on_delivery", None)
+            then = options.pop("callback", None) or options.pop("on_delivery", None) or self.__config.get("on_delivery")
             headers = options.pop("headers", None) or ()
             sent, header = history.send(self, topic, value)
 
@@ -160,7 +163,7 @@ def wrap_confluent(library: ModuleType) -> None:
 
         def __init__(self, *arguments: Any, **options: Any) -> None:
             super().__init__(*arguments, **options)
-            self._addresses = addresses(arguments, options)
+            self.__config = config_of(arguments, options)
 
         def poll(self, *arguments: Any, **options: Any) -> Any:
             message = super().poll(*arguments, **options)
@@ -173,13 +176,16 @@ def wrap_confluent(library: ModuleType) -> None:
             return messages
 
         def _record(self, messages: list[Any]) -> None:
-            history = history_of(self._addresses)
+            history = history_of(addresses(self.__config))
             if history is not None:
                 records = [one for one in messages if one.error() is None]
                 found = [Received(m.topic(), m.partition(), m.offset(), m.headers(), m.value()) for m in records]
-                history.receive(self, found)
+                history.receive(self, found, self.__config.get("isolation.level", "read_committed"))
 
     replace({library.Producer: Producer, library.Consumer: Consumer})
+    for subclass, base in (library.SerializingProducer, Producer), (library.DeserializingConsumer, Consumer):
+        replace({subclass: type(subclass.__name__, (subclass, base), {})})
+        setattr(sys.modules[subclass.__module__], subclass.__name__, subclass)  # its calls of `super` use this name
 
 
 def replace(classes: dict[Any, Any]) -> None:

@@ -8,7 +8,7 @@ import asyncio
 from collections import Counter
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, DeserializingConsumer, Producer, SerializingProducer
 
 from tautolog.testing import assert_holds
 
@@ -87,10 +87,58 @@ def test_client(kafka_cluster, client):
     assert names == {"producer-1", "consumer-1", "last-read", "nemesis", "cluster"}
     first = next(record for record in kafka_cluster.records("orders") if record.value == b"0")
     assert dict(first.headers)["mine"] == b"1"
+
+
+KEPT = []
+
+
+def test_empty_history_proves_nothing(kafka):
+    with pytest.raises(AssertionError, match="the history proves nothing"):
+        assert_holds(kafka.history())
+
+
+def test_history_is_not_checked(kafka):
+    KEPT.append(kafka.history())
+
+
+def test_clients_with_serializers_and_a_callback_in_the_config(kafka):
+    assert not KEPT[0].recording
+    history, topic, reports = kafka.history(), kafka.topic("orders"), []
+    config = {"bootstrap.servers": kafka.bootstrap}
+    producer = SerializingProducer(config | {"on_delivery": lambda error, message: reports.append(error)})
+    producer.produce(topic, value=b"apples")
+    producer.flush()
+    consumer = DeserializingConsumer(config | {"group.id": "g", "auto.offset.reset": "earliest"})
+    consumer.subscribe([topic])
+    assert consumer.poll(60).value() == b"apples"
+    consumer.close()
+    assert reports == [None]
+    assert {event["process"] for event in history.events()} == {"producer-1", "consumer-1"}
+
+
+def test_consumers_may_skip_aborted_records(kafka):
+    from kafka import KafkaConsumer
+
+    history, topic = kafka.history(), kafka.topic("orders")
+    producer = Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": "t", "compression.type": "zstd"})
+    producer.init_transactions()
+    for end in producer.commit_transaction, producer.abort_transaction, producer.commit_transaction:
+        producer.begin_transaction()
+        producer.produce(topic, b"apples" * 100)
+        producer.flush()
+        end()
+    consumer = Consumer({"bootstrap.servers": kafka.bootstrap, "group.id": "g", "auto.offset.reset": "earliest"})
+    consumer.subscribe([topic])
+    assert len(consumer.consume(2, 60)) == 2
+    consumer.close()
+    consumer = KafkaConsumer(topic, bootstrap_servers=kafka.bootstrap, auto_offset_reset="earliest", isolation_level="read_committed")
+    assert [next(consumer).offset for _ in range(2)] == [0, 4]
+    consumer.close()
+    assert_holds(history)
 """
 
 
 def test_what_three_libraries_send_and_get_is_recorded(pytester):
     pytester.makepyfile(TESTS)
     result = pytester.runpytest_subprocess("-p", "no:cacheprovider", "-W", "ignore", timeout=TIMEOUT_S)
-    result.assert_outcomes(passed=3)
+    result.assert_outcomes(passed=7)
