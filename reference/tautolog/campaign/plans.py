@@ -121,4 +121,4 @@ def differences(plan: Plan, again: Plan) -> list[str]:
     version = plan.settings.get("tautolog")
     if version != __version__:
         found.append(f"the version of Tautolog is {__version__}, and was {version}")
-    return found or ["the code of Tautolog has changed"]
+    return found or ["the plan was edited, or the code of Tautolog has changed"]
