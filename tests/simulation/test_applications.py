@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+import sys
 import threading
 import time
 
@@ -13,7 +15,7 @@ import httpx
 import pytest
 import redis.asyncio
 import uvloop
-from aiokafka import AIOKafkaProducer
+from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from faststream import FastStream
 from faststream.kafka import KafkaBroker
 
@@ -65,6 +67,81 @@ def test_history_shows_whether_records_survive_the_leader(failure, acks, found):
     text = failure(test, faults=())
     assert found in text
     assert bool(text) == bool(found)
+
+
+def test_history_holds_with_aborted_records_and_right_after_a_power_cut(failure):
+    async def test(world):
+        cluster = await world.kafka(brokers=3, topics={"orders": 1})
+        history, options = cluster.history(), {"bootstrap_servers": cluster.bootstrap}
+        errors = []
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context))
+        async with AIOKafkaProducer(transactional_id="t", compression_type="gzip", **options) as producer:
+            for end in producer.commit_transaction, producer.abort_transaction:
+                await producer.begin_transaction()
+                await producer.send_and_wait("orders", b"apples" * 100)
+                await end()
+        async with AIOKafkaProducer(acks=0, **options) as producer:
+            await producer.send_and_wait("orders", b"pears")
+            await asyncio.sleep(1)
+        options |= {"isolation_level": "read_committed", "auto_offset_reset": "earliest"}
+        async with AIOKafkaConsumer("orders", **options) as consumer:
+            [records] = (await consumer.getmany(timeout_ms=5000)).values()
+        assert (len(records), errors) == (2, [])
+        for broker in cluster.brokers:
+            broker.power_off()
+            broker.restart()
+        await world.healed()
+        assert_holds(history)
+
+    assert not failure(test, faults=(), limit_seconds=60)
+
+
+def test_picture_shows_more_than_the_first_word_of_a_record(failure, tmp_path):
+    async def test(world):
+        cluster = await world.kafka()
+        async with AIOKafkaProducer(bootstrap_servers=cluster.bootstrap) as producer:
+            await producer.send_and_wait("orders", b"order 17")
+        pytest.fail("draw it")
+
+    assert "draw it" in failure(test)
+    assert "write order 17" in (tmp_path / ".tautolog/test-0.html").read_text(encoding="utf-8")
+
+
+def test_wrong_arguments_are_refused(failure):
+    async def test(world):
+        with pytest.raises(ValueError, match="Unknown broker config name: partitions"):
+            await world.kafka(settings={"partitions": 3})
+        with pytest.raises(ValueError, match="at least one broker"):
+            await world.kafka(brokers=0)
+        await world.kafka(settings={"num.partitions": 3})
+        with pytest.raises(RuntimeError, match="a world has one Kafka cluster"):
+            await world.kafka()
+        with pytest.raises(TypeError, match="needs a function"):
+            world.host("service").run(asyncio.Future())
+
+    assert not failure(test)
+
+
+def test_healed_waits_for_a_long_time_of_faults(failure):
+    async def test(world):
+        world.host("service").run(lambda: asyncio.sleep(1))
+        await world.healed()
+        assert world.now > 310
+
+    assert not failure(test, fault_seconds=310)
+
+
+@pytest.mark.parametrize("error", ["SystemExit", "CancelledError"])
+def test_exit_or_cancellation_of_the_test_is_a_normal_failure(failure, error):
+    async def test(world):
+        if error == "SystemExit":
+            sys.exit(0)
+        asyncio.current_task().cancel()
+        await asyncio.sleep(1)
+
+    found = failure(test)
+    assert error in found
+    assert "test-0.html" in found
 
 
 def test_faststream_application_runs(failure):
@@ -137,6 +214,9 @@ UNSUPPORTED = {
     "time.sleep": lambda: vars(time)["sleep"](1),  # a test may not call it directly
     "confluent_kafka.Producer": lambda: confluent_kafka.Producer({"bootstrap.servers": "kafka-1:9092"}),
     "confluent_kafka.Consumer": lambda: confluent_kafka.Consumer({"group.id": "g"}),
+    "a client without asyncio, which connects to test": lambda: redis.Redis("test").ping(),
+    "a client without asyncio, which connects to ('127": lambda: socket.create_connection(("127.0.0.1", 1)),
+    "a subprocess": lambda: asyncio.create_task(asyncio.create_subprocess_exec("true")),
     "uvloop.install": lambda: uvloop.install(),  # noqa: PLW0108  # the simulator replaces the name in the module
 }
 
@@ -145,6 +225,7 @@ UNSUPPORTED = {
 def test_what_cannot_be_simulated_names_the_fixture_over_tcp(failure, what):
     async def program():
         UNSUPPORTED[what]()
+        await asyncio.sleep(1)
 
     async def test(world):
         world.host("service").run(program)

@@ -195,7 +195,7 @@ class SimLoop(asyncio.AbstractEventLoop):
             _set_running_loop(self)
             try:
                 callback(argument)
-            except Exception as error:  # noqa: BLE001  # as asyncio does
+            except (Exception, SystemExit) as error:  # noqa: BLE001  # as asyncio does
                 self._report(callback, error)
             finally:
                 self._inside = False
@@ -221,7 +221,7 @@ class SimLoop(asyncio.AbstractEventLoop):
                 callback = handle._callback  # noqa: SLF001  # same
                 try:
                     handle._context.run(callback, *handle._args)  # noqa: SLF001  # same
-                except Exception as error:  # noqa: BLE001  # as asyncio does
+                except (Exception, SystemExit) as error:  # noqa: BLE001  # as asyncio does
                     self._report(callback, error)
                 if self.is_closed():  # the callback has killed this process
                     return
@@ -235,8 +235,11 @@ class SimLoop(asyncio.AbstractEventLoop):
         if self._armed_ns < 0:
             self._arm()
 
-    def _report(self, callback: Any, error: Exception) -> None:
-        self.call_exception_handler({"message": f"Exception in callback {callback}", "exception": error})
+    def _report(self, callback: Any, error: BaseException) -> None:
+        if isinstance(error, SystemExit):
+            self.process.exit(error)
+        else:
+            self.call_exception_handler({"message": f"Exception in callback {callback}", "exception": error})
 
     # lifecycle of the process
 

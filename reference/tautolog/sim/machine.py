@@ -148,6 +148,8 @@ class Process:
         self.loop: SimLoop = None  # type: ignore[assignment]  # there is one while it runs
         self.main: asyncio.Task[Any] | None = None
         """The task of the current or the last run's coroutine."""
+        self.exited: SystemExit | None = None
+        """The call of `sys.exit` in that run."""
         self._main = main
 
     @property
@@ -175,6 +177,7 @@ class Process:
         if self.state is State.DOWN:
             self.state = State.RUNNING
             self.runs += 1
+            self.exited = None
             self.loop = SimLoop(self)  # type: ignore[abstract]  # asyncio's own methods refuse what it does not support
             self.loop.call_now(self._begin)
             self.loop.turn()
@@ -186,6 +189,12 @@ class Process:
             for transport in self._end():
                 transport.connection.end(transport)
             self.machine.close_later(ports)
+
+    def exit(self, error: SystemExit) -> None:
+        """A task or a callback has called `sys.exit`. The coroutine is cancelled, as in `asyncio.run`."""
+        if self.exited is None and self.main is not None:
+            self.exited = error
+            self.main.cancel()
 
     def vanish(self) -> None:
         """End the process because its machine has no power. Peers get no message."""
@@ -231,9 +240,15 @@ class Process:
 
     def _ended(self, main: asyncio.Task[Any]) -> None:
         """The process ended by itself."""
-        error = None if main.cancelled() else main.exception()
+        error = self._error(main)
         if error is not None:
             self.report("error", f"ended with {type(error).__name__}: {error}")
+
+    def _error(self, main: asyncio.Task[Any]) -> BaseException | None:
+        """The error that ended the process. The exit code 0 is no error."""
+        if self.exited is not None:
+            return self.exited if self.exited.code else None
+        return None if main.cancelled() else main.exception()
 
     def _end(self) -> list[Any]:
         """End the run, and return the connections that the kernel still has."""

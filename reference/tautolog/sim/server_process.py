@@ -48,6 +48,7 @@ class ServerProcess(Process):
         """Whether the disk has all writes of the last run: it stopped cleanly, or the machine has not lost power since."""
         self._make = make
         self._last_boot = 0
+        self._joined_run = 0
         self._stopping = False
         self._start_again = False
 
@@ -55,6 +56,11 @@ class ServerProcess(Process):
     def disk(self) -> SimDisk:
         """The machine's disk."""
         return self.machine.disk
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether the node has joined its cluster since its last start, and is not paused or stopping."""
+        return self.state is State.RUNNING and self._joined_run == self.runs and not self._stopping
 
     def start(self) -> None:
         """Start the process. If it is still stopping, it is started again when it has stopped."""
@@ -93,6 +99,7 @@ class ServerProcess(Process):
         return await server.run(self._joined)
 
     def _joined(self) -> None:
+        self._joined_run = self.runs
         self._last_boot = self.machine.boots
 
     def _end(self) -> list[Any]:

@@ -10,9 +10,10 @@ import functools
 import inspect
 import json
 import os
+import warnings
 from collections.abc import Callable, Coroutine
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 import attrs
 
@@ -21,6 +22,13 @@ from tautolog.testing.exploring import Explorer, Report, read_plan
 from tautolog.testing.run import Settings, Test
 
 Function = TypeVar("Function", bound=Callable[..., Coroutine[Any, Any, object]])
+
+ENOUGH_SEEDS: Final = 10
+"""With fewer seeds, a correct test can end before its first fault by chance."""
+NO_FAULTS: Final = (
+    "no seed had a fault: faults begin with the first world.host(NAME).run(...), and `await world.healed()` waits for them; "
+    "use faults=() if the test needs none"
+)
 
 
 def simulated(seeds: int = 100, **settings: Any) -> Callable[[Function], Callable[..., None]]:
@@ -38,11 +46,15 @@ def simulated(seeds: int = 100, **settings: Any) -> Callable[[Function], Callabl
 
         @functools.wraps(function)
         def test(*args: Any, **fixtures: Any) -> None:
+            import pytest  # noqa: PLC0415  # a module with simulated tests can be imported without it
+
             report = _check(lambda world: function(*args, world=world, **fixtures), chosen)
             if report.failure:
-                import pytest  # noqa: PLC0415  # a module with simulated tests can be imported without it
-
                 pytest.fail(report.failure, pytrace=False)
+            if report.skipped is not None:
+                pytest.skip(report.skipped)
+            if chosen.faults and len(report.digests) >= ENOUGH_SEEDS and not report.faults:
+                warnings.warn(NO_FAULTS, stacklevel=1)
 
         rest = [parameter for name, parameter in signature.parameters.items() if name != "world"]
         test.__signature__ = signature.replace(parameters=rest)  # type: ignore[attr-defined]  # `inspect` reads it

@@ -34,11 +34,24 @@ class Report:
     """The text for the user. Empty if the test passed."""
     digests: dict[str, str] = attrs.field(factory=dict)
     """The digest of each run, by its seed."""
+    skipped: str | None = None
+    """The reason, if all runs called `pytest.skip`."""
+    faults: int = 0
+    """The number of faults in all runs."""
+
+    def add(self, result: Result) -> None:
+        """Count one run."""
+        if not self.digests or result.skipped is None:
+            self.skipped = result.skipped
+        self.digests[str(result.seed)] = result.digest
+        self.faults += len(result.faults)
 
 
 def cores() -> int:
     """How many runs fit on this machine at the same time. pytest-xdist already uses all cores."""
-    return 1 if "PYTEST_XDIST_WORKER" in os.environ else len(os.sched_getaffinity(0))
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        return 1
+    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1  # macOS lacks it
 
 
 class Explorer:
@@ -57,7 +70,7 @@ class Explorer:
         report = Report()
         runs = self.runs((seed, None) for seed in range(self._settings.seeds))
         for result, output in runs:
-            report.digests[str(result.seed)] = result.digest
+            report.add(result)
             if result.error:
                 runs.close()
                 report.failure = self._failed(result, output)
@@ -67,7 +80,8 @@ class Explorer:
     def replay(self, plan: Plan) -> Report:
         """Run one plan."""
         [(result, output)] = self.runs([(plan.seed, plan.faults)])
-        report = Report(digests={str(plan.seed): result.digest})
+        report = Report()
+        report.add(result)
         if result.error:
             same = (
                 "the same run as before"
@@ -147,7 +161,7 @@ class Explorer:
     def _save(self, plan: Plan) -> Path:
         folder = self._root / FOLDER
         if not folder.exists():
-            folder.mkdir()
+            folder.mkdir(exist_ok=True)  # another process of pytest-xdist may be faster
             (folder / ".gitignore").write_text("*\n", encoding="utf-8")
         name = re.sub(r"\W+", "-", self._place.rpartition("::")[2]).strip("-")
         path = folder / f"{name}-{plan.seed}.json"

@@ -31,7 +31,10 @@ class Program(Process):
     """
 
     def __init__(self, machine: Machine, name: str, main: Main) -> None:
-        super().__init__(machine, name, lambda _: main())
+        async def run(_: Process) -> Any:
+            return await main()  # inside of the task, so that an error in the call also ends the program
+
+        super().__init__(machine, name, run)
         self.has_finished = False
         self.waiters: list[asyncio.Future[None]] = []
         """Futures of other programs that wait for the end of this one."""
@@ -53,7 +56,7 @@ class Program(Process):
 
     def _ended(self, main: asyncio.Task[Any]) -> None:
         super()._ended(main)
-        if self._is_stopping or main.cancelled() or main.exception() is None:
+        if self._is_stopping or self._error(main) is None:
             self.has_finished = True
             while self.waiters:
                 waiter = self.waiters.pop()
@@ -93,8 +96,10 @@ class Host:
     def run(self, main: Main) -> Self:
         """Start a program: `main()` returns its coroutine. Each start of the host calls `main` anew.
 
-        The program ends when its coroutine returns. After an exception, it starts again one second later.
+        The program ends when its coroutine returns. After an exception or `sys.exit(1)`, it starts again one second later.
         """
+        if not callable(main):
+            raise TypeError(f"host {self.name}: run() needs a function, as in run(lambda: my_service(...))")
         if self.name in self._world.processes:
             raise RuntimeError(f"host {self.name} already runs a program: use another host for this one")
         process = Program(self._world.machine(self.name), self.name, main)
@@ -113,7 +118,7 @@ class Host:
             process.waiters.append(waiter)
             await waiter
         assert process.main is not None
-        return process.main.result()
+        return None if process.exited else process.main.result()
 
     @property
     def is_running(self) -> bool:
@@ -164,7 +169,7 @@ class Host:
         else:
             self._world.isolate(self.name)
 
-    def slow_down(self, seconds: float) -> None:
+    def slow_down(self, seconds: float = 0.2) -> None:
         """Delay everything between this host and others by `seconds`."""
         self._delay(int(seconds * SECOND))
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import logging
 import traceback
@@ -16,7 +17,7 @@ import attrs
 from tautolog.campaign.drawing.watching import Watch
 from tautolog.core.broker import Broker
 from tautolog.sim.choices import Seeded
-from tautolog.sim.faults import Fault
+from tautolog.sim.faults import FAULTS, Fault
 from tautolog.sim.machine import NodeFailed, Process
 from tautolog.sim.pinning import pinned, running_loop
 from tautolog.sim.scheduler import SECOND
@@ -52,6 +53,14 @@ class Settings:
     limit_seconds: float = 1800.0
     """The simulated time after which a test fails."""
 
+    def __attrs_post_init__(self) -> None:
+        for name in ("seeds", "most_faults"):
+            value = getattr(self, name)
+            if not isinstance(value, int) or value < 1:
+                raise ValueError(f"{name} must be a number from 1 on, as in @simulated({name}=10), not {value!r}")
+        if not set(self.faults) <= FAULTS.keys():
+            raise ValueError(f"faults={self.faults!r}: expected a list with some of {', '.join(FAULTS)}")
+
 
 @attrs.frozen
 class Result:
@@ -71,6 +80,8 @@ class Result:
     """The codecs that the run compiled. Later runs need not compile them again."""
     picture: str = ""
     """The HTML page of a failed run, if it was drawn."""
+    skipped: str | None = None
+    """The reason, if the test called `pytest.skip`."""
 
 
 class _Log(logging.Handler):
@@ -124,9 +135,11 @@ def run(
             )
         else:
             world.run_for(0)  # raises `CannotSimulate`, even if a library has caught it
-            error = main.main.exception()
-    except (NodeFailed, CannotSimulate) as failure:
+            error = main.exited or main.main.exception()
+    except (NodeFailed, CannotSimulate, asyncio.CancelledError) as failure:
         error = failure
+    if error is not None and _is_skip(error):
+        return Result(seed, _digest(world), world.now_ns / SECOND, [], skipped=str(error))
     picture = ""
     if drawn and error is not None:
         from tautolog.testing.picture import draw  # noqa: PLC0415  # it loads the checkers and the models
@@ -143,6 +156,12 @@ def run(
         codecs=compiled(),
         picture=picture,
     )
+
+
+def _is_skip(error: BaseException) -> bool:
+    import pytest  # noqa: PLC0415  # a test can also be called without pytest's session
+
+    return isinstance(error, pytest.skip.Exception)
 
 
 def _digest(world: World) -> str:

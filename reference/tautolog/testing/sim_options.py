@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import argparse
-import json
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NoReturn
 
 if TYPE_CHECKING:
     import pytest
@@ -27,15 +26,28 @@ def pytest_configure(config: pytest.Config) -> None:
     """Keep the configuration. With `--sim-plan` and no named test, run the test of the plan."""
     globals()["config"] = config
     option = config.option
-    if option.sim_plan and not option.file_or_dir:
-        config.args = [str(config.rootpath / test_of(option.sim_plan))]
+    if option.sim_seeds is not None and option.sim_seeds < 1:
+        _refuse(f"--sim-seeds {option.sim_seeds}: expected a number from 1 on")
+    if option.sim_plan:
+        test = test_of(option.sim_plan)
+        if not option.file_or_dir:
+            config.args = [str(config.rootpath / test)]
 
 
 def test_of(path: str) -> str:
     """The node id of the test that a plan describes."""
-    try:
-        return str(json.loads(Path(path).read_text(encoding="utf-8"))["workload"]["test"])
-    except (OSError, ValueError, KeyError, TypeError) as error:
-        import pytest  # noqa: PLC0415  # loaded anyway: this runs in pytest only
+    from tautolog.sim.plan import PlanError, read  # noqa: PLC0415  # see the docstring of the module
 
-        raise pytest.UsageError(f"--sim-plan {path}: this is not the plan of a simulated test ({error})") from error
+    try:
+        workload = read(Path(path)).workload
+    except PlanError as error:
+        _refuse(str(error))
+    if "test" not in workload:
+        _refuse(f"plan {path}: does not belong to a simulated test; run it with `tautolog replay`")
+    return str(workload["test"])
+
+
+def _refuse(sentence: str) -> NoReturn:
+    import pytest  # noqa: PLC0415  # loaded anyway: this runs in pytest only
+
+    raise pytest.UsageError(sentence)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import importlib
+import socket
 import ssl
 import sys
 import threading
@@ -39,7 +40,7 @@ def load_compiled() -> None:
 
 
 def refuse(world: World) -> None:
-    """Let the run fail when a program uses threads, blocking calls, TLS or a compiled module. Call it after `pinned`."""
+    """Let the run fail when a program uses threads, blocking calls, subprocesses, TLS or a compiled module. Call it after `pinned`."""
 
     def stop(what: str) -> NoReturn:
         error = CannotSimulate(f"{what} cannot run in the simulator: {INSTEAD}")
@@ -47,6 +48,7 @@ def refuse(world: World) -> None:
         raise error
 
     start, sleep = threading.Thread.start, time.sleep
+    connect, getaddrinfo = socket.socket.connect, socket.getaddrinfo
 
     def start_thread(self: threading.Thread) -> None:
         if running_loop():
@@ -58,11 +60,28 @@ def refuse(world: World) -> None:
             stop("time.sleep, which blocks the event loop,")
         sleep(seconds)
 
+    def connect_socket(self: socket.socket, address: Any) -> None:
+        if running_loop() and self.type == socket.SOCK_STREAM:
+            stop(f"a client without asyncio, which connects to {address},")
+        connect(self, address)
+
+    def look_up(host: Any, *arguments: Any, **options: Any) -> Any:
+        loop = running_loop()
+        if loop and host in world.machines and host != loop.machine.host:
+            stop(f"a client without asyncio, which connects to {host},")
+        return getaddrinfo(host, *arguments, **options)
+
+    def start_process(*_: Any, **__: Any) -> NoReturn:
+        stop("a subprocess")
+
     def use_tls(*_: Any, **__: Any) -> NoReturn:
         stop("TLS")
 
     threading.Thread.start = start_thread  # type: ignore[method-assign]  # until this process ends
     time.sleep = block
+    socket.socket.connect = connect_socket  # type: ignore[method-assign, assignment]  # it would reach the real network
+    socket.getaddrinfo = look_up
+    SimLoop.subprocess_exec = SimLoop.subprocess_shell = start_process  # type: ignore[method-assign]  # asyncio's error has no text
     SimLoop.start_tls = use_tls  # type: ignore[method-assign]  # asyncio gives the encryption to the loop
     ssl.SSLContext.wrap_bio = use_tls  # type: ignore[method-assign]  # httpx encrypts by itself
     replace_everywhere(ExitStack(), {id(value): _substitute(name, value, stop) for name, value in _found()})

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Iterable, Mapping
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from tautolog.core.broker import Broker
-from tautolog.core.configs.broker import REPLICATION_FACTORS
+from tautolog.core.configs.broker import REPLICATION_FACTORS, BrokerConfig
 from tautolog.core.records.record import batch_records
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.cluster import PORT, add_brokers, all_ready
@@ -17,6 +18,7 @@ from tautolog.sim.scheduler import SECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 from tautolog.testing import recording
+from tautolog.testing.brokers import as_text
 from tautolog.testing.history import History, Place, Received
 from tautolog.testing.hosts import POLL_SECONDS, Host, Program, start_soon
 from tautolog.testing.injector import Injector
@@ -47,6 +49,23 @@ class Kafka:
             raise LookupError(f"{topic}-{partition} has no leader")
         return self.brokers[int(state.leader) - 1]
 
+    def _leading(self, place: Place) -> ServerProcess | None:
+        """The leader of a partition, if it runs and has opened the log."""
+        try:
+            process = self._processes[self.brokers.index(self.leader(*place))]
+        except LookupError:
+            return None
+        return None if process.node is None or process.node.replicas.get(*place) is None else process
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether all brokers serve clients, and each partition has a leader."""
+        return (
+            all(process.is_serving for process in self._processes)
+            and all_ready(self._processes)
+            and all(self._leading(place) for process in self._processes for place in process.node.replicas.partitions)
+        )
+
     def history(self) -> History:
         """Begin to record what the clients of aiokafka send and get, on all hosts. `assert_holds` checks the result."""
         recording.wrap_aiokafka(import_module("aiokafka"))
@@ -58,11 +77,9 @@ class Kafka:
         """The records of these partitions, from the logs of their leaders. No simulated time passes."""
         found = []
         for place in places:
-            process = self._processes[self.brokers.index(self.leader(*place))]
-            if process.node is None:
-                raise RuntimeError(
-                    f"{process.name} does not run: call `await world.healed()` before the history is checked"
-                )
+            process = self._leading(place)
+            if process is None:
+                raise RuntimeError(f"{place[0]}-{place[1]} has no leader: call `await world.healed()` before the check")
             with process.disk.without_faults():
                 for batch, chunk in process.node.replicas.get(*place).log.batches(0):
                     for record in () if batch.is_control else batch_records(chunk, batch):
@@ -70,7 +87,7 @@ class Kafka:
                         found.append(Received(*place, record.offset, record.headers, value))
         return found
 
-    async def create_topic(self, name: str, partitions: int = 1, configs: Mapping[str, str] | None = None) -> None:
+    async def create_topic(self, name: str, partitions: int = 1, configs: Mapping[str, object] | None = None) -> None:
         """Create a topic, and wait until it can be used."""
         bootstrap = [(host.name, PORT) for host in self.brokers]
         process = self._world.add_client(
@@ -82,7 +99,7 @@ class Kafka:
 
         def create(_: None) -> None:
             process.start()
-            process.act(lambda now: process.node.create_topic(now, name, partitions, configs or {}))
+            process.act(lambda now: process.node.create_topic(now, name, partitions, as_text(configs or {})))
 
         self._world.scheduler.after(0, create)
         await asyncio.sleep(POLL_SECONDS)
@@ -103,6 +120,7 @@ class SimulatedWorld:
         self._make_broker = make_broker
         self._injector = injector
         self._hosts: dict[str, Host] = {}
+        self._kafka: Kafka | None = None
 
     @property
     def now(self) -> float:
@@ -122,9 +140,15 @@ class SimulatedWorld:
         self,
         brokers: int = 1,
         topics: Mapping[str, int] | None = None,
-        settings: Mapping[str, str] | None = None,
+        settings: Mapping[str, object] | None = None,
     ) -> Kafka:
         """Start a cluster, and create topics: `{"orders": 3}` has three partitions. `settings` are Kafka's broker configs."""
+        if self._kafka is not None:
+            raise RuntimeError("a world has one Kafka cluster: call world.kafka() once")
+        configs = as_text(settings or {})
+        complaint = "a cluster needs at least one broker" if brokers < 1 else BrokerConfig.check(configs)
+        if complaint is not None:
+            raise ValueError(f"world.kafka(): {complaint}")
         defaults = {
             "group.initial.rebalance.delay.ms": "0",
             "offsets.topic.num.partitions": "1",
@@ -133,12 +157,12 @@ class SimulatedWorld:
             "replica.fetch.wait.max.ms": "2000",  # followers without new records send fewer requests
         }
         names = [f"kafka-{number}" for number in range(1, brokers + 1)]
-        processes = add_brokers(self._world, names, {**defaults, **(settings or {})}, make_broker=self._make_broker)
+        processes = add_brokers(self._world, names, defaults | configs, make_broker=self._make_broker)
         for process in processes:
             start_soon(process)
         if not await self.until(lambda: all_ready(processes), START_SECONDS):
             raise RuntimeError(f"the Kafka cluster was not ready after {START_SECONDS} simulated seconds")
-        cluster = Kafka(self._world, processes)
+        cluster = self._kafka = Kafka(self._world, processes)
         for topic, partitions in (topics or {}).items():
             await cluster.create_topic(topic, partitions)
         return cluster
@@ -163,9 +187,10 @@ class SimulatedWorld:
         return True
 
     async def healed(self) -> None:
-        """Wait until the last fault has ended and every program runs."""
+        """Wait until the last fault has ended. Then wait until every program runs and Kafka is ready, at most for five minutes."""
+        await self.until(lambda: self.now * 1000 > self._injector.ends_ms, math.inf)
         await self.until(
-            lambda: self.now * 1000 > self._injector.ends_ms and all(map(_runs, self._world.processes.values()))
+            lambda: all(map(_runs, self._world.processes.values())) and (self._kafka is None or self._kafka.is_ready)
         )
 
 

@@ -6,6 +6,7 @@ import asyncio
 import os
 import signal
 import socket
+import sys
 
 import pytest
 
@@ -99,3 +100,28 @@ def test_closed_connections_are_forgotten(world):
     assert client.process.has_finished
     assert not world.network.between("client", "server")
     assert len(world.network.connections) <= 65
+
+
+@pytest.mark.parametrize("in_callback", [False, True])
+@pytest.mark.parametrize(("code", "runs"), [(0, 1), (1, 3)])
+def test_exit_ends_only_the_program(world, in_callback, code, runs):
+    ends = []
+
+    async def program():
+        try:
+            if not in_callback:
+                sys.exit(code)
+            asyncio.get_running_loop().call_soon(sys.exit, code)
+            await asyncio.Event().wait()
+        finally:
+            ends.append(code)
+
+    Host(world, "service").run(program)
+    world.run_for(2500)
+    assert len(ends) == runs
+
+
+def test_program_starts_again_after_an_error_before_its_coroutine(world):
+    host = Host(world, "service").run(lambda: asyncio.sleep(1 / 0))
+    world.run_for(2500)
+    assert host.process.runs == 3

@@ -78,8 +78,8 @@ _INDEXES: Final = ("index", "partition", "partition_index")
 
 
 def _values(data: Buffer) -> str:
-    """The first word of each record. In campaigns, the rest is padding."""
-    values = [bytes(record.value or b"").split(b" ")[0][:24].decode(errors="replace") for record in records(data)]
+    """The beginning of each record, without the dots that campaigns add as padding."""
+    values = [bytes(record.value or b"")[:24].rstrip(b". ").decode(errors="replace") for record in records(data)]
     return ", ".join(values) if len(values) <= FEW else f"{len(values)} records"
 
 

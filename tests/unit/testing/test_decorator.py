@@ -1,0 +1,50 @@
+"""`@simulated` does not let a test pass that has tested nothing."""
+
+from __future__ import annotations
+
+import pytest
+
+from tautolog.sim.plan import Plan
+from tautolog.testing import decorator, sim_options, simulated
+
+
+@pytest.fixture(autouse=True)
+def _in_this_process(monkeypatch, tmp_path):
+    monkeypatch.setattr(sim_options, "config", None)
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.parametrize(("name", "value"), [("seeds", 0), ("seeds", print), ("faults", ["kil"]), ("faults", "kill")])
+def test_wrong_setting_is_refused(name, value):
+    with pytest.raises(ValueError, match=name):
+        simulated(**{name: value})
+
+
+def test_skip_is_no_failure():
+    @simulated(seeds=1)
+    async def test(world):
+        pytest.skip("not today")
+
+    with pytest.raises(pytest.skip.Exception, match="not today"):
+        test()
+
+
+def test_warning_if_no_seed_had_a_fault(monkeypatch):
+    @simulated(seeds=1)
+    async def test(world):
+        await world.healed()
+
+    monkeypatch.setattr(decorator, "ENOUGH_SEEDS", 1)
+    with pytest.warns(UserWarning, match="no seed had a fault"):
+        test()
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [('{"version": 2, "workload": {"test": "a"}}', "has version 2"), (Plan(0).text(), "tautolog replay")],
+    ids=["version", "campaign"],
+)
+def test_wrong_plan_is_a_usage_error(tmp_path, text, problem):
+    (tmp_path / "plan.json").write_text(text, encoding="utf-8")
+    with pytest.raises(pytest.UsageError, match=problem):
+        sim_options.test_of("plan.json")
