@@ -21,9 +21,12 @@ UNLIMITED: Final = 2**31 - 1
 
 
 class ClientLimits:
-    """The limits of one broker. `clock` returns seconds."""
+    """The limits of one broker. `clock` returns seconds. All listeners together have `descriptors` for their connections."""
 
-    def __init__(self, broker: Services, clock: Callable[[], float] = time.perf_counter) -> None:
+    def __init__(
+        self, broker: Services, clock: Callable[[], float] = time.perf_counter, descriptors: int = UNLIMITED
+    ) -> None:
+        self._descriptors = descriptors
         self.clock = clock
         self._broker = broker
         self._admitted: dict[int, tuple[str, str]] = {}
@@ -44,6 +47,7 @@ class ClientLimits:
             ),
             (f"{prefix}max.connections", self._counts[prefix], self._of_listener(f"{prefix}max.connections")),
             ("max.connections", len(self._admitted), config.get_int("max.connections")),
+            ("file descriptors", len(self._admitted), self._descriptors),
         ):
             if count >= most:
                 return name

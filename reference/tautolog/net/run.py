@@ -221,7 +221,7 @@ def _limits(broker: Broker, most: int) -> Limits:
         broker.config.get_int("socket.request.max.bytes"),
         broker.config.get_int("connections.max.idle.ms"),
         most,
-        ClientLimits(broker),
+        ClientLimits(broker, descriptors=most),
     )
 
 

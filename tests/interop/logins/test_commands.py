@@ -11,6 +11,8 @@ from support.secured import PASSWORD, Issuer
 from support.served import Program, Served, wait_for
 from tautolog.cli.main import tautolog
 
+AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+
 
 @pytest.fixture
 def run(tmp_path):
@@ -78,7 +80,7 @@ def of_nodes(protocol, mechanism="PLAIN"):
 
 
 def cluster(tmp_path, more):
-    settings = {"listeners": "SASL_SSL://127.0.0.1:0"}
+    settings = {"listeners": "SASL_SSL://127.0.0.1:0", "super.users": "User:admin;User:broker", **AUTHORIZER}
     return Served(tmp_path, Issuer(tmp_path).settings() | settings | more, arguments=("--brokers", "3"))
 
 
@@ -105,6 +107,9 @@ def test_nodes_log_in_and_forward_the_user_of_a_client(tmp_path, run, nodes):
         run(admin, "user add eve", "e\n")
         run(admin, "topic create orders --config min.insync.replicas=3")
         assert run(admin, "produce orders", "x\n") == "produced 1 record to orders\n"
+        assert "TOPIC_AUTHORIZATION_FAILED" in run(login("eve", "e"), "topic create other", code=1)
+        assert "CLUSTER_AUTHORIZATION_FAILED" in run(login("eve", "e"), "user list", code=1)
+        assert "principal=User:eve" in brokers.log_text()
         assert (brokers.data / "1" / "node.toml").stat().st_mode & 0o077 == 0
 
 

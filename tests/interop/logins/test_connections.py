@@ -1,6 +1,7 @@
 """TLS and logins of single connections: large data, renewal, expiry, secrets and hostile peers."""
 
 import contextlib
+import os
 import random
 import resource
 import socket
@@ -9,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from support.logins import CLOSED, LoginClient, alter_users, upsertion
+from support.logins import CLOSED, LoginClient, alter_users, ports_in, upsertion
 from support.raw_client import FETCH, PRODUCE, batch, fetch_request, produce_request
 from support.secured import PASSWORD
 from support.served import TIMEOUT_S, wait_for
@@ -63,6 +64,34 @@ def test_certificate_is_renewed_without_a_restart(secured):
         assert len({first, second, serial()}) == 3
         configure(old, "listener.name.renewed.ssl.keystore.location", None)
         assert serial() == second
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        (".ssl.client.auth", "x"),
+        ("ssl.client.auth", "none\1"),
+        ("ssl.keystore.location", "a\0b"),
+        ("sasl.jaas.config", "x"),
+    ],
+)
+def test_unusable_change_of_a_config_keeps_the_listener_open(secured, name, value):
+    with secured.admin() as admin:
+        configure(admin, f"listener.name.renewed.{name}", value)
+        with secured.connect("RENEWED") as client:
+            assert client.log_in("admin", PASSWORD).error_code == 0
+        configure(admin, f"listener.name.renewed.{name}", None)
+
+
+def test_damaged_tls_ends_only_its_connection(secured):
+    chance = random.Random(1)
+    for number in range(30):
+        with secured.admin() if number % 2 else LoginClient(secured.ports["SASL_SSL"]) as client:
+            if number % 2:
+                client.send(18, 0, ApiVersionsRequest())
+            os.write(client.socket.fileno(), bytes([20 + number % 5, 3, 3, 0, 40]) + chance.randbytes(40))
+    with secured.admin() as client:
+        assert client.is_served()
 
 
 def test_expired_login_ends_the_connection(secured):
@@ -124,8 +153,6 @@ def test_peer_can_send_little_before_its_login(secured):
 
 
 def test_first_user_ends_anonymous_connections_and_survives_a_crash(serve):
-    from support.logins import ports_in
-
     listeners = "SASL_PLAINTEXT://127.0.0.1:0,PLAINTEXT://127.0.0.1:0"
     broker = serve({"listeners": listeners, "sasl.enabled.mechanisms": "SCRAM-SHA-256"})
     with LoginClient(ports_in(broker.log_text())["PLAINTEXT"]) as client:

@@ -59,7 +59,7 @@ def issuer(tmp_path_factory):
 
 
 def tokens_of(settings, lines=None):
-    return Tokens(BrokerConfig(settings).of_listener("ANY"), lambda _, text: lines.append(text))
+    return Tokens(BrokerConfig(settings).security_of("ANY"), lambda _, text: lines.append(text))
 
 
 @pytest.mark.parametrize(

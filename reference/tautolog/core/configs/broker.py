@@ -22,6 +22,8 @@ REPLICATION_FACTORS: Final = (
 )
 """These configs must not be larger than the number of brokers. Otherwise their topics cannot be created."""
 
+_SECURITY: Final = ("ssl.", "sasl.", "principal.", "connection.failed.", "connections.max.reauth.")
+
 
 class BrokerConfig:
     """Typed access to broker configs, with Kafka's names. `settings` are the values from the start."""
@@ -96,13 +98,13 @@ class BrokerConfig:
         """Whether a listener accepts clients without a login even if the cluster has users."""
         return listener in map(str.upper, self.get_list("allow.anonymous.listeners"))
 
-    def of_listener(self, listener: str, mechanism: str = "") -> Mapping[str, str]:
-        """Return the texts of all configs for a listener, or for one of its SASL mechanisms.
+    def security_of(self, listener: str, mechanism: str = "") -> Mapping[str, str]:
+        """Return the security configs of a listener, or of one of its SASL mechanisms.
 
         A config with the prefix of the listener overrides the config without it. The result is the same object until a change.
         """
         own = f"listener.name.{listener.lower()}."
-        exact = f"{own}{mechanism.lower()}."
+        exact = f"{own}{mechanism.lower()}." if mechanism else own
         found: dict[str, str] | None = self._read.get(exact)
         if found is None:
             found = self._read[exact] = {}
@@ -110,9 +112,10 @@ class BrokerConfig:
                 for source, layer in reversed(self.all_layers()):
                     at_start = source in {Source.STATIC_BROKER, Source.DEFAULT}
                     for name, text in layer.items():
-                        known = definitions.broker().get(name[len(prefix) :]) if name.startswith(prefix) else None
+                        base = name.removeprefix(prefix) if name.startswith(prefix) else ""
+                        known = definitions.broker().get(base) if base.startswith(_SECURITY) else None
                         if known is not None and (at_start or known.mode != "static"):
-                            found[known.name] = text
+                            found[base] = text if known.sensitive else known.shown(text) or ""
         return found
 
     def _value(self, name: str) -> Any:

@@ -104,7 +104,7 @@ class Policy:
 
     def settings(self, mechanism: str = "") -> Settings:
         """The present configs of this listener, or of one of its mechanisms."""
-        return self._security.config.of_listener(self.name, mechanism)
+        return self._security.config.security_of(self.name, mechanism)
 
     def allows_anonymous(self) -> bool:
         """Whether a peer without a login is served now."""
@@ -137,10 +137,10 @@ class Policy:
         _refuse_classes(settings)
         context = rules = client = None
         mechanisms = {}
-        if self.protocol.sasl:
-            # KIP-684: `ssl.client.auth` without the prefix applies only to listeners without SASL
-            own = self._security.config.text(f"listener.name.{self.name.lower()}.ssl.client.auth")
-            settings["ssl.client.auth"] = own or "none"
+        if self.protocol.sasl and not self._security.config.text(f"listener.name.{self.name.lower()}.ssl.client.auth"):
+            settings["ssl.client.auth"] = (
+                "none"  # without the prefix, it applies only to listeners without SASL (KIP-684)
+            )
         if self.protocol.tls:
             context = tls.server_context(settings)
             rules = MappingRules(settings.get("ssl.principal.mapping.rules", ""))

@@ -25,7 +25,7 @@ def server_context(settings: Settings) -> ssl.SSLContext:
     context.num_tickets = 0
     if not _load_key(context, settings):
         raise SettingsError("ssl.keystore.location is missing: name a PEM file with the key and the certificate")
-    context.verify_mode = _CLIENT_AUTH[settings.get("ssl.client.auth", "none").strip()]
+    context.verify_mode = _CLIENT_AUTH[settings.get("ssl.client.auth", "none")]
     if context.verify_mode is not ssl.CERT_NONE and not _load_trusted(context, settings):
         raise SettingsError("ssl.client.auth needs ssl.truststore.location: a PEM file with the CA of the clients")
     return context
