@@ -6,6 +6,9 @@ from support.share_members import GROUP, ShareMember, ShareWorld
 from support.whole_broker import WholeBroker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.messages import incremental_alter_configs as altering
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.records.record import batch_records
+from tautolog.core.share import dead_letters
 from tautolog.core.share.in_flight import Answer
 
 TOPIC = "dlq.orders"
@@ -104,3 +107,31 @@ def test_dead_letters_need_their_feature_level():
     world.broker.image.features["share.version"] = 1
     member.answer((0, 4, Answer.REJECT))
     assert letters(world) == b""
+
+
+def test_large_batch_is_decoded_only_up_to_the_last_rejected_record(monkeypatch):
+    world, member = member_with_records(ENABLED)
+    member.shares.produce(*(b"%d " % offset for offset in range(5, 1000)))
+    member.fetch()
+    decoded = []
+
+    def counting(chunk, batch):
+        for record in batch_records(chunk, batch):
+            decoded.append(record.offset)
+            yield record
+
+    monkeypatch.setattr(dead_letters, "batch_records", counting)
+    member.answer((6, 6, Answer.REJECT), (8, 9, Answer.REJECT))
+    assert (letters(world), decoded) == (b"6 8 9 ", [5, 6, 7, 8, 9, 10])
+
+
+def test_unreadable_records_get_dead_letters_without_a_copy(monkeypatch):
+    def only_the_first(chunk, batch):
+        yield next(batch_records(chunk, batch))
+        raise RecordsError("damaged")
+
+    world, member = member_with_records(ENABLED)
+    monkeypatch.setattr(dead_letters, "batch_records", only_the_first)
+    member.answer((0, 4, Answer.REJECT))
+    written = world.broker.replicas.get(TOPIC, 0).log.records(0)
+    assert [record.value for record in written] == [b"a", None, None, b"d", None]

@@ -7,6 +7,7 @@ After any other failure, the caller must try again. So a record can get two dead
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final, TypeAlias
@@ -16,11 +17,13 @@ from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource, Value
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Outcome
 from tautolog.core.partition.partition import Partition
 from tautolog.core.ports import StorageError
+from tautolog.core.records.batch import Batch
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Record, batch_records, build
 from tautolog.core.runtime import Runtime
@@ -159,20 +162,29 @@ class DeadLetters:
 
 def _records(source: Partition, runs: Sequence[Undeliverable]) -> Iterator[tuple[Undeliverable, Record]]:
     """The records that the log has at these offsets. Each batch is read once. Markers of transactions are left out."""
+    last_offsets = [run.last_offset for run in runs]
     read_to = source.log_start_offset
-    records: list[Record] = []
-    for run in runs:
-        while True:
-            yield from ((run, one) for one in records if run.first_offset <= one.offset <= run.last_offset)
-            found = (
-                None if read_to > run.last_offset else next(source.log.batches(max(read_to, run.first_offset)), None)
-            )
-            if found is None:
-                break
-            batch, chunk = found
-            read_to = batch.next_offset
-            try:
-                records = [] if batch.is_control else list(batch_records(chunk, batch))
-            except RecordsError:  # perhaps the members rejected the records for this reason
-                offsets = range(batch.base_offset, batch.next_offset)[:MOST_UNREADABLE]
-                records = [Record(offset, -1, None, None) for offset in offsets]
+    while (at := bisect_left(last_offsets, read_to)) < len(runs):
+        found = next(source.log.batches(max(read_to, runs[at].first_offset)), None)
+        if found is None:
+            return
+        batch, chunk = found
+        read_to = batch.next_offset
+        for record in () if batch.is_control else _decoded(chunk, batch):
+            if record.offset > last_offsets[-1]:
+                return
+            run = runs[bisect_left(last_offsets, record.offset)]
+            if run.first_offset <= record.offset:
+                yield run, record
+
+
+def _decoded(chunk: Buffer, batch: Batch) -> Iterator[Record]:
+    """The records of a batch, one at a time, because it can have millions. From a damaged one on, they are empty."""
+    following = batch.base_offset
+    try:
+        for record in batch_records(chunk, batch):
+            following = record.offset + 1
+            yield record
+    except RecordsError:  # perhaps the members rejected the records for this reason
+        for offset in range(following, batch.next_offset)[:MOST_UNREADABLE]:
+            yield Record(offset, -1, None, None)
