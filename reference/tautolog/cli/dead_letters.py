@@ -75,6 +75,14 @@ class DeadLetter:
         """The place of the dead letter."""
         return f"{self.record.topic}:{self.record.partition}:{self.record.offset}"
 
+    @property
+    def problem(self) -> str | None:
+        """The reason why it cannot be redriven. The dead letter of a share group can have only headers."""
+        if (self.id, self.record.key, self.record.value) != (None, None, None):
+            return None
+        source = f"{self.source}:{self.partition}:{self.offset}"
+        return f"{self.place} is not sent, because it has no copy of its message; read it at {source}"
+
     def row(self) -> tuple[Any, ...]:
         """The row of the list."""
         key = None if self.record.key is None else self.record.key.decode(errors="replace")
@@ -99,7 +107,7 @@ class DeadLetter:
         about = {"source": source, "group": self.group, "attempts": self.attempts, "reason": self.reason, "id": self.id}
         return {**json.loads(records.to_json(self.record)), **about}
 
-    def headers(self, topic_id: str) -> list[tuple[str, bytes]]:
+    def headers(self, topic_id: str) -> list[tuple[str, bytes | None]]:
         """The headers of the redriven message: its original headers, its id, and `REDRIVEN`."""
         ours = (ID, REDRIVEN)
         own = [(name, value) for name, value in self.record.headers if name not in ours and not name.startswith(ABOUT)]
@@ -284,11 +292,8 @@ def send_back(
 def _with_message(letters: Iterator[DeadLetter]) -> Iterator[DeadLetter]:
     """Leave out the dead letters of share groups that have only headers."""
     for letter in letters:
-        if (letter.id, letter.record.key, letter.record.value) == (None, None, None):
-            source = f"{letter.source}:{letter.partition}:{letter.offset}"
-            click.echo(
-                f"{letter.place} is not sent, because it has no copy of its message; read it at {source}", err=True
-            )
+        if letter.problem:
+            click.echo(letter.problem, err=True)
         else:
             yield letter
 
@@ -317,7 +322,4 @@ class _Source:
         """Send a dead letter to its source partition. If that no longer exists, the key decides the partition."""
         partition = letter.partition if letter.partition in self._partitions else None
         record = letter.record
-        # kafka-python sends no header without a value, and no record without key and value
-        headers = [(name, value or b"") for name, value in letter.headers(self._id)]
-        value = b"" if record.key is None and record.value is None else record.value
-        self.sender.send(records.Outgoing(record.key, value, headers, partition))
+        self.sender.send(records.Outgoing(record.key, record.value, letter.headers(self._id), partition))

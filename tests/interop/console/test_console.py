@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 from rich.console import Console
 
-from support.observed import ATTACK, DEAD, ask, console_url, get, metrics_urls, scrape
+from support.observed import ATTACK, DEAD, ask, console_url, get, metrics_urls, scrape, write
 from support.raw_client import RawClient
 from support.served import wait_for
 from tautolog.cli import top
@@ -21,7 +21,7 @@ from tautolog.cli.console.watch import Watch
 from tautolog.cli.main import tautolog
 from tautolog.cli.reading.overview import Reader
 from tautolog.cli.remote import Cluster, Failed
-from tautolog.core.records.record import records
+from tautolog.core.records.record import Record, records
 from tautolog.web import WebServer
 
 
@@ -52,6 +52,18 @@ def test_redrive_sends_the_whole_message_or_nothing(served, url):
         assert ask(url, "redrive", topic="orders.dead", places=[[0, 0], [0, 1]])[0] == 502
         assert ask(url, "redrive", topic="orders.dead", places=[[0, 0]]) == (200, {"sent": {"returned": 1}})
         assert [record.value for record in records(client.fetch("returned", before).records)] == [b"x" * 100_000]
+
+
+def test_redrive_invents_no_message_and_keeps_nulls(served, url):
+    with RawClient(served.address) as client:
+        client.create("dlq.orders")
+        of_worker = [*DEAD, ("tautolog.id", b"1"), ("nothing", None)]
+        write(client, "dlq.orders", [Record(0, 7, None, None, of_worker), Record(1, 7, None, None, DEAD)])
+        before = client.end_offset("returned")
+        assert "has no copy" in ask(url, "redrive", topic="dlq.orders", places=[[0, 0], [0, 1]])[1]["error"]
+        ask(url, "redrive", topic="dlq.orders", places=[[0, 0]])
+        (record,) = records(client.fetch("returned", before).records)
+        assert (record.value, record.headers[0]) == (None, ("nothing", None))
 
 
 @pytest.mark.parametrize("method", ["state", "records", "redrive", "workers"])

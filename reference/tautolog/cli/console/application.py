@@ -139,6 +139,9 @@ class Application:
             letters = [letter for found in whole(link, topic, places) if (letter := dead_letters.DeadLetter.of(found))]
             if len(letters) < len(places):
                 raise Failed(f"{topic} has only {len(letters)} of these {len(places)} dead letters: nothing was sent")
+            for letter in letters:
+                if letter.problem:
+                    raise Failed(f"nothing was sent: {letter.problem}")
             return {"sent": dead_letters.send_back(self._cluster, letters)}
 
     def _workers(self, _asked: Row) -> Row:
