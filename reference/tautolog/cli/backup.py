@@ -116,7 +116,7 @@ def _consume(
     consumer: KafkaConsumer, starts: dict[TopicPartition, int], ends: dict[TopicPartition, int]
 ) -> Iterator[Any]:
     """Yield the records between these offsets."""
-    from kafka.errors import OffsetOutOfRangeError
+    from kafka.errors import KafkaError, OffsetOutOfRangeError
 
     unfinished = {place: start for place, start in starts.items() if start < ends[place]}
     consumer.assign(list(unfinished))
@@ -128,6 +128,10 @@ def _consume(
             polled = consumer.poll(timeout_ms=200, max_records=5000)
         except OffsetOutOfRangeError:
             raise Failed("the cluster deleted records before they were saved: run the backup again") from None
+        except KafkaError:
+            raise
+        except Exception as error:  # noqa: BLE001  # each compression library has its own exceptions
+            raise Failed(f"the topic has a damaged batch, so it cannot be saved: {error}") from None
         for place, batch in polled.items():
             yield from (record for record in batch if record.offset < ends[place])
         for place in list(polled or unfinished):  # markers and aborted records move a position without a record
@@ -167,6 +171,8 @@ def restore(
     Each record keeps its partition and its order. The offsets begin at 0.
     """
     name, changes = getattr(file, "name", "<stdin>"), pairs(configs, "--config")
+    if check and (topic or replication_factor or configs or dropped):
+        raise Usage("--check creates no topic: leave out the options for the new topic")
     if not file.seekable():  # the file is read twice
         copy = click.get_current_context().with_resource(tempfile.TemporaryFile())  # noqa: SIM115  # click closes it
         shutil.copyfileobj(file, copy)
@@ -178,6 +184,10 @@ def restore(
             f"{name} is complete: topic {saved.topic}, {printing.count(saved.partitions, 'partition')}, {records}"
         )
         return
+    for key in dropped:
+        if key not in saved.configs:
+            known = f"only these configs: {', '.join(sorted(saved.configs))}" if saved.configs else "no configs"
+            raise Usage(f"--delete-config {key}: {name} has {known}")
     cluster.ignore("acks", "batch.size", "enable.idempotence")
     topic = topic or saved.topic
     wanted = {key: value for key, value in saved.configs.items() if key not in dropped} | changes
@@ -185,6 +195,9 @@ def restore(
     with cluster.admin() as admin:
         planned = create_topic(admin, cluster, topic, *shape, wanted, validate_only=True)
         effective = {key: entry["value"] for key, entry in planned.get("configs", {}).items()} | wanted
+        if "compact" in effective.get("cleanup.policy", "") and not content.all_have_keys:
+            advice = "add --config cleanup.policy=delete"
+            raise Usage(f"{name} has records without a key, and a compacted topic refuses them: {advice}")
         temporary = _temporary_configs(effective, content)
         create_topic(admin, cluster, topic, *shape, wanted | temporary)
         try:

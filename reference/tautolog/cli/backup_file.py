@@ -44,6 +44,7 @@ class Content(NamedTuple):
     largest_bytes: int
     oldest_ms: int | None
     newest_ms: int | None
+    all_have_keys: bool
 
 
 def write(file: IO[bytes], header: Header, consumed: Iterable[Any]) -> int:
@@ -61,16 +62,17 @@ def write(file: IO[bytes], header: Header, consumed: Iterable[Any]) -> int:
 def verify(file: IO[bytes], name: str) -> Content:
     """Read the whole file. Raises `Usage` if it is not a complete backup."""
     header = _header(next(_lines(file, name), b""), name)
-    count, largest = 0, 0
+    count, largest, keys = 0, 0, True
     times: list[int] = []
     for record in read(file, name):
         count += 1
         if record.partition not in range(header.partitions):
             raise Usage(f"{name} is damaged: line {count + 1} has no partition of the topic")
         largest = max(largest, record.size)
+        keys = keys and record.key is not None
         if record.timestamp is not None and record.timestamp >= 0:
             times = [min([*times, record.timestamp]), max([*times, record.timestamp])]
-    return Content(header, count, largest, min(times, default=None), max(times, default=None))
+    return Content(header, count, largest, min(times, default=None), max(times, default=None), keys)
 
 
 def read(file: IO[bytes], name: str) -> Iterator[records.Outgoing]:

@@ -140,9 +140,9 @@ def from_json(line: bytes, where: str) -> Outgoing:
     partition, timestamp = document.get("partition"), document.get("timestamp")
     if isinstance(timestamp, str):
         timestamp = positions.parse_time(timestamp, f"{where}: timestamp")
-    for name, number, least in (("partition", partition, 0), ("timestamp", timestamp, -1)):  # -1: no timestamp
-        if number is not None and (not isinstance(number, int) or isinstance(number, bool) or number < least):
-            raise Usage(f"{where}: {name} is {number!r}: expected a number, 0 or greater")
+    for name, number, least in (("partition", partition, 0), ("timestamp", timestamp, -(2**63))):
+        if number is not None and (type(number) is not int or not least <= number < 2**63):
+            raise Usage(f"{where}: {name} is {number!r}: expected a whole number{'' if least else ', 0 or greater'}")
     headers = document.get("headers") or {}
     try:
         listed = list(headers.items()) if isinstance(headers, dict) else [(name, value) for name, value in headers]

@@ -215,6 +215,8 @@ def create_topic(
     validate_only: bool = False,
 ) -> dict[str, Any]:
     """Create a topic and return the answer of the cluster. None means the default of the cluster."""
+    if (partitions or 0) >= 2**31 or (replication_factor or 0) >= 2**15:
+        raise Usage(f"topic {name}: choose at most {2**31 - 1} partitions, and at most {2**15 - 1} replicas")
     wanted = {"num_partitions": partitions or -1, "replication_factor": replication_factor or -1, "configs": configs}
     made: dict[str, Any]
     (made,) = admin.create_topics({name: wanted}, validate_only=validate_only, raise_errors=False)["topics"]

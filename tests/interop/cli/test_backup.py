@@ -9,9 +9,12 @@ import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
 from support.command import command
+from support.raw_client import PRODUCE, RawClient, produce_request
 from support.served import TIMEOUT_S
 from tautolog.cli import backup, backup_file, produce
 from tautolog.cli.errors import Usage
+from tautolog.core.records.crc32c import crc32c
+from tautolog.core.records.record import build, records
 
 RECORDS = [
     {"key": b"k", "value": "ä\n\u2028".encode(), "headers": [("a", b"1"), ("a", b"\xff"), ("null", None), ("", b"")]},
@@ -131,3 +134,44 @@ def test_failed_backup_leaves_no_file(run, saved, tmp_path, monkeypatch):
     monkeypatch.setattr(backup.positions, "bounds", out_of_range)
     assert "deleted records before they were saved" in run("backup", saved.parent.name, tmp_path / "backup.gz")[1]
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("option", "words"),
+    [
+        ("--delete-config=retention.mss", "has only these configs: max.message.bytes, retention.ms"),
+        ("--config=cleanup.policy=compact", "has records without a key"),
+        ("--replication-factor=32768", "at most 32767"),
+        ("--check", "--check creates no topic"),
+    ],
+)
+def test_impossible_restore_creates_no_topic(run, saved, tmp_path, option, words):
+    code, text = run("restore", saved, "--topic", tmp_path.name, option)
+    assert code == 64
+    assert words in text
+    assert run("topic", "describe", tmp_path.name)[0] == 1
+
+
+def write_batch(broker, topic, batch):
+    batch[17:21] = crc32c(batch[21:]).to_bytes(4, "big")
+    with RawClient(broker.address) as client:
+        client.create(topic, configs={"retention.ms": "-1"})
+        client.ask(PRODUCE, 9, produce_request(topic, bytes(batch)))
+
+
+def test_time_before_1970_is_restored(broker, run, tmp_path):
+    topic, copy, file = tmp_path.name, f"{tmp_path.name}-copy", tmp_path / "backup.gz"
+    write_batch(broker, topic, build([(b"k", b"v")], timestamp=-5000))
+    assert run("backup", topic, file)[0] == run("restore", file, "--topic", copy)[0] == 0
+    with RawClient(broker.address) as client:
+        assert [record.timestamp for record in records(client.fetch(copy, 0).records)] == [-5000]
+
+
+@pytest.mark.parametrize("codec", [1, 4])
+def test_backup_names_a_damaged_batch(broker, run, tmp_path, codec):
+    batch = build([(b"k", b"not compressed")])
+    batch[22] |= codec
+    write_batch(broker, tmp_path.name, batch)
+    code, text = run("backup", tmp_path.name, tmp_path / "backup.gz")
+    assert (code, list(tmp_path.iterdir())) == (1, [])
+    assert "a damaged batch" in text
