@@ -33,6 +33,11 @@ NUMBERS = (1, 2, 3)
 SETTLED_S = 5.0
 """After a broker's death, the load goes on for so long with the new leader."""
 TIMEOUT_S = 120.0
+SMALL_TOPICS = {
+    f"{topic}.num.partitions": 3
+    for topic in ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic")
+}
+"""With the default of 50 partitions, the brokers would still create these topics during a measurement."""
 
 
 class Cluster(Protocol):
@@ -67,7 +72,7 @@ class Ours:
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
-        self._brokers = Brokers(folder, 3, min_insync_replicas=2)
+        self._brokers = Brokers(folder, 3, min_insync_replicas=2, **SMALL_TOPICS)
         self.pid = self._brokers.pid
         self.restart = self._brokers.restart
         self.close = self._brokers.stop
@@ -97,6 +102,7 @@ class Kafka:
 
     def __init__(self, folder: Path) -> None:
         settings = {"min.insync.replicas": "2", "offsets.topic.replication.factor": "3"}
+        settings |= {name: str(value) for name, value in SMALL_TOPICS.items()}
         for topic in ("transaction.state.log", "share.coordinator.state.topic"):
             settings |= {f"{topic}.replication.factor": "3", f"{topic}.min.isr": "2"}
         self._nodes = kafka.cluster(folder, settings, heap="512m")

@@ -8,24 +8,26 @@ from __future__ import annotations
 import time
 from contextlib import ExitStack, closing
 
-from confluent_kafka import ConsumerGroupTopicPartitions, Producer, ShareConsumer
+from confluent_kafka import Producer, ShareConsumer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
 from benchmarks import librdkafka, raw
+from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatRequestTopicPartitions,
 )
+from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
 
 TIMEOUT_S = 120.0
-HEARTBEAT = (68, 1)
+FIND_COORDINATOR, HEARTBEAT = (10, 3), (68, 1)
+STARTING = {ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR}
+RETRY_S = 0.1
 
 
 def transactions(bootstrap: str, topic: str, *, partitions: int, records: int, seconds: float) -> float:
     """One producer commits transactions with records of 100 bytes. Return the transactions in a second."""
-    # A transaction must wait for the markers of the last one. The default pause before a retry would hide the broker.
-    retries = {"retry.backoff.ms": 1, "retry.backoff.max.ms": 1}
-    producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": topic, "log_level": 0} | retries)
+    producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": topic, "log_level": 0})
     producer.init_transactions(TIMEOUT_S)
 
     def commit() -> None:
@@ -45,8 +47,8 @@ def transactions(bootstrap: str, topic: str, *, partitions: int, records: int, s
 class Member(raw.Topic):
     """A member of a consumer group that reads nothing. The group has the name of the topic."""
 
-    def __init__(self, coordinator: str, topic: str, number: int) -> None:
-        super().__init__(coordinator, topic)
+    def __init__(self, address: str, topic: str, number: int) -> None:
+        super().__init__(address, topic)
         self.partitions: list[int] = []
         self._next = ConsumerGroupHeartbeatRequest(
             topic,
@@ -57,12 +59,23 @@ class Member(raw.Topic):
             topic_partitions=[],
         )
 
+    def find_coordinator(self) -> str:
+        for _ in range(int(TIMEOUT_S / RETRY_S)):
+            answer = self._ask(FIND_COORDINATOR, FindCoordinatorRequest(self.queue))
+            if not answer.error_code:
+                return f"{answer.host}:{answer.port}"
+            time.sleep(RETRY_S)
+        raise TimeoutError("the group has no coordinator")
+
     def send_heartbeat(self) -> None:
         self._send_request(HEARTBEAT, self._next)
 
     def read_answer(self) -> None:
         """Accept a new assignment. The next heartbeat confirms it."""
         answer = self._answer(HEARTBEAT)
+        if answer.error_code in STARTING:
+            time.sleep(RETRY_S)
+            return
         if answer.error_code:
             raise OSError(f"a heartbeat got the error {answer.error_code}")
         owned = None
@@ -81,12 +94,10 @@ def rebalance(bootstrap: str, topic: str, *, partitions: int, members: int) -> f
     The members send heartbeats without a pause. With real consumers, the figure would show only the heartbeat interval.
     """
     _configure_group(bootstrap, topic, "consumer.assignment.interval.ms", "0")
-    admin = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})
-    # This request waits until the coordinator has loaded its groups.
-    admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(topic)], request_timeout=TIMEOUT_S)[topic].result()
-    node = admin.describe_consumer_groups([topic], request_timeout=TIMEOUT_S)[topic].result().coordinator
+    with Member(bootstrap.partition(",")[0], topic, 0) as member:
+        coordinator = member.find_coordinator()
     with ExitStack() as stack:
-        group = [stack.enter_context(Member(f"{node.host}:{node.port}", topic, number)) for number in range(members)]
+        group = [stack.enter_context(Member(coordinator, topic, number)) for number in range(members)]
         _balance(group[:1], partitions)
         return _balance(group, partitions)
 
