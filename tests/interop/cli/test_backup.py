@@ -9,11 +9,11 @@ import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
 from support.command import command
+from support.logs import sealed
 from support.raw_client import PRODUCE, RawClient, produce_request
 from support.served import TIMEOUT_S
 from tautolog.cli import backup, backup_file, produce
 from tautolog.cli.errors import Usage
-from tautolog.core.records.crc32c import crc32c
 from tautolog.core.records.record import build, records
 
 RECORDS = [
@@ -153,10 +153,9 @@ def test_impossible_restore_creates_no_topic(run, saved, tmp_path, option, words
 
 
 def write_batch(broker, topic, batch):
-    batch[17:21] = crc32c(batch[21:]).to_bytes(4, "big")
     with RawClient(broker.address) as client:
         client.create(topic, configs={"retention.ms": "-1"})
-        client.ask(PRODUCE, 9, produce_request(topic, bytes(batch)))
+        client.ask(PRODUCE, 9, produce_request(topic, bytes(sealed(batch))))
 
 
 def test_time_before_1970_is_restored(broker, run, tmp_path):
