@@ -11,12 +11,15 @@ import struct
 from collections.abc import Callable
 from typing import Any, Final
 
-from tautolog.wire.primitives import Malformed
+from tautolog.wire.primitives import MAX_STRING, Malformed
 from tautolog.wire.schema import Field, Message
 from tautolog.wire.source import FORMATS, Fields, Source, present, tagged
 
 SEPARATE: Final = 4096
 """For record sets of this size or more, a separate chunk costs less than a copy."""
+
+EXPLANATIONS: Final = ("error_message", "status_detail")
+"""Fields with such a name may quote the longest string of a client. So they are cut to a length that always fits."""
 
 NULL: Final = b"\xff\xff\xff\xff"
 NULL_STRING: Final = b"\xff\xff"
@@ -92,7 +95,8 @@ class _Encoder:
             line(indent, "else:", path)
             inner += 1
         if string:
-            line(inner, "s = s.encode()", path)
+            cut = f"[:{MAX_STRING // 4}]" if path.endswith(EXPLANATIONS) else ""
+            line(inner, f"s = s{cut}.encode()", path)
         self.length("s", "h" if string else "i", "write_string_length" if string else "write_varint", inner, path)
         if kind == "records" and self.out == "out":
             line(inner, "if len(s) < SEPARATE: out += s", path)

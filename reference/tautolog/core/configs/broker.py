@@ -43,7 +43,10 @@ class BrokerConfig:
             if definition is None:
                 return f"Unknown broker config name: {name}"
             try:
-                definition.read(text)
+                text.encode()
+                definitions.check_for_broker(definition, text)
+            except UnicodeEncodeError:
+                return f"The value of {name} is not valid UTF-8"
             except BadValue as error:
                 return str(error)
         return None

@@ -53,7 +53,7 @@ TYPE_CODES = {
 
 _BITS = {"short": 15, "int": 31, "long": 63}
 _INTEGER = re.compile(r"[+-]?\d{1,40}")
-_DOUBLE = r"[+-]?(?:NaN|Infinity|(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?)[fFdD]?"
+_DOUBLE = r"[+-]?(?:NaN|Infinity|(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?)[fFdD]?"
 _REPLICA = r"\d+:\d+"
 _DURATION = r"(?i)P(?=.)(?:-?\d+D)?(?:T(?=.)(?:-?\d+H)?(?:-?\d+M)?(?:-?\d+(?:\.\d{1,9})?S)?)?"
 _JAVA_SPACE = "".join(map(chr, range(33)))
@@ -69,6 +69,7 @@ class BadValue(ValueError):  # noqa: N818  # describes the value
 
     def __init__(self, definition: Definition, shown: object, problem: str) -> None:
         super().__init__(f"Invalid value {shown} for configuration {definition.name}: {problem}")
+        self.problem = problem
 
 
 class Definition:
@@ -116,7 +117,7 @@ class Definition:
         if isinstance(value, list):
             return ",".join(value)
         if isinstance(value, float) and not 1e-3 <= abs(value) < 1e7:
-            return text.strip(_JAVA_SPACE)  # Java and Python write these differently
+            return trim(text)  # Java and Python write these differently
         return str(value)
 
 
@@ -131,11 +132,27 @@ def base_name(name: str) -> str:
     return re.sub(r"^listener\.name\.[^.]*\.?(?:(?:plain|scram-sha-256|scram-sha-512|oauthbearer)\.)?", "", name)
 
 
+def check_for_broker(definition: Definition, text: str) -> None:
+    """Check the value of a broker config. Topics and groups must be able to inherit it. Raises `BadValue`."""
+    definition.read(text)
+    for other in (*topic().values(), *group().values()):
+        if other.synonyms[:1] == [definition.name] and other.type == definition.type:
+            try:
+                other.read(text)
+            except BadValue as error:
+                raise BadValue(definition, text, error.problem) from None
+
+
+def trim(text: str) -> str:
+    """Remove the white space of Java, which includes control characters."""
+    return text.strip(_JAVA_SPACE)
+
+
 def _parse(definition: Definition, text: str) -> Value:
     kind = definition.type
     if kind == "password":
         return text
-    trimmed = text.strip(_JAVA_SPACE)
+    trimmed = trim(text)
     if kind in _BITS:
         if _INTEGER.fullmatch(trimmed):
             number = int(trimmed)
@@ -151,7 +168,7 @@ def _parse(definition: Definition, text: str) -> Value:
             return float(trimmed.rstrip("fFdD") if trimmed[-1] in "fFdD" else trimmed)
         raise BadValue(definition, text, "Not a number of type DOUBLE")
     if kind == "list":
-        items = [item.strip(_JAVA_SPACE) for item in trimmed.split(",")] if trimmed else []
+        items = [trim(item) for item in trimmed.split(",")] if trimmed else []
         return list(dict.fromkeys(items))
     if kind == "class" and trimmed != definition.default and not definition.check.startswith("in "):
         raise BadValue(definition, text, f"Class {trimmed} could not be found.")

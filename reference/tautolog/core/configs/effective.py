@@ -63,7 +63,7 @@ def inherited(config: BrokerConfig, definition: Definition) -> tuple[str | None,
 
 def _in_ms(name: str, text: str) -> str:
     unit = _UNIT_MS.get(name.rpartition(".")[2])
-    return text if unit is None else str(max(int(text) * unit, -1))
+    return text if unit is None else str(max(int(definitions.trim(text)) * unit, -1))
 
 
 def topic_values(config: BrokerConfig, overrides: Mapping[str, str]) -> dict[str, str]:
@@ -98,7 +98,7 @@ def log_config(config: BrokerConfig, overrides: Mapping[str, str]) -> LogConfig:
             value = definition.read(values[definition.name])
             fields[field] = tuple(value) if isinstance(value, list) else value
     if INTERNAL_SEGMENT_BYTES in values:
-        fields["segment_bytes"] = int(values[INTERNAL_SEGMENT_BYTES])
+        fields["segment_bytes"] = known[INTERNAL_SEGMENT_BYTES].read(values[INTERNAL_SEGMENT_BYTES])
     return LogConfig(**fields, producer_id_expiration_ms=config.get_int("producer.id.expiration.ms"))
 
 

@@ -228,13 +228,24 @@ def _check_broker(wish: _Wish) -> Refusal | None:
     try:
         for name, definition in found.items():
             if definition is not None:
-                definition.read(wish.then[name])
+                definitions.check_for_broker(definition, wish.then[name])
     except BadValue as error:
         return _bad_request(str(error))
     if wish.resource and wish.now.get(MIN_INSYNC) != wish.then.get(MIN_INSYNC):
         return _bad_config(f"Broker-level {MIN_INSYNC} cannot be altered while ELR is enabled.")
     if not wish.resource and MIN_INSYNC in wish.now and MIN_INSYNC not in wish.then:
         return _bad_config(f"Cluster-level {MIN_INSYNC} cannot be removed while ELR is enabled.")
+    return _check_limits(BrokerConfig(wish.then))
+
+
+def _check_limits(config: BrokerConfig) -> Refusal | None:
+    """Refuse a limit that admits no client. It would outlast a restart, and nobody could connect to remove it."""
+    for name in "max.connections", "max.connection.creation.rate":
+        if not config.get_int(name):
+            return _bad_request(f"With {name}=0, no client could connect again. Choose at least 1.")
+    overrides = definitions.counts_by_address(config.get_str("max.connections.per.ip.overrides"))
+    if max([config.get_int("max.connections.per.ip"), *overrides.values()]) == 0:
+        return _bad_request("max.connections.per.ip=0 needs an allowed address in max.connections.per.ip.overrides.")
     return None
 
 

@@ -84,4 +84,5 @@ class Maintenance:
         if more:
             self._after(COMPACTION_SLICE_MS, lambda: self._compact(more))
         else:
-            self._after(self._config.get_int("log.cleaner.backoff.ms"), self._compact)
+            # with 0, the timer would be due again in this step, and the step would never end
+            self._after(max(1, self._config.get_int("log.cleaner.backoff.ms")), self._compact)
