@@ -6,6 +6,7 @@ The three commands have the same options. So `delete` with the options of an `ad
 from __future__ import annotations
 
 import functools
+import re
 from collections.abc import Callable, Iterable
 from ipaddress import ip_network
 from typing import Any, Final
@@ -133,6 +134,8 @@ def _check_new(selection: Selection) -> None:
     """Refuse ACLs that a broker would store, but that would have no effect."""
     if not selection.principal or not selection.operations or not selection.resources():
         raise Usage("give a user, --operation, and one of --topic, --group, --transactional-id and --cluster")
+    if ":" in selection.principal and not re.match(r"[A-Z][a-z]\w*:", selection.principal):
+        raise Usage(f"{selection.principal}: write User:NAME, with this spelling, also if the name has a colon")
     for kind, name, _ in selection.resources():
         if name and name.endswith(WILDCARD) and (name != WILDCARD or selection.prefix):
             raise Usage(f"{name}: '*' is a wildcard only as a whole name; for a prefix, use --prefix without '*'")

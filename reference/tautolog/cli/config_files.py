@@ -7,7 +7,8 @@ from pathlib import Path
 
 from tautolog.cli.errors import Usage
 
-_CONTINUED = re.compile(r"(\\\\)|\\\n[ \t]*")
+_CONTINUED = re.compile(r"(\\\\|(?:\A|\n)[ \t]*[#!].*)|\\\n[ \t]*")
+"""The end of a continued line. The group has the text that cannot continue a line: an escaped backslash, or a comment."""
 _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
 
 
@@ -39,7 +40,9 @@ def read_properties(where: str, text: str) -> dict[str, str]:
         cut = min((at for at in (entry.find("="), entry.find(":")) if at > 0), default=0)
         if not cut:
             raise Usage(f"{where}, line {number}: expected NAME=VALUE")  # the line may have a password
-        settings[entry[:cut].strip()] = _ESCAPE.sub(_unescape, entry[cut + 1 :].strip())
+        value = _ESCAPE.sub(_unescape, entry[cut + 1 :].strip())
+        # Java writes some characters as two escapes
+        settings[entry[:cut].strip()] = value.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")
     return settings
 
 

@@ -80,6 +80,7 @@ def acted_on() -> tuple[frozenset[str], frozenset[str], frozenset[str]]:
     fields |= {name for method, name in literal_arguments() if method == "topic_setting"}  # read by the controller
     topics = frozenset(name for name in definitions.topic() if name in fields or name == "internal.segment.bytes")
     brokers = definitions.broker().keys() & {name for _, name in literal_arguments()}
+    brokers -= {"inter.broker.listener.name", "security.inter.broker.protocol"}  # read only for a warning
     groups = frozenset(definitions.group().keys() & {name for _, name in literal_arguments()})
     brokers = brokers.union(*(definitions.topic()[name].synonyms for name in topics))
     return frozenset(brokers.union(*(definitions.group()[name].synonyms for name in groups))), topics, groups

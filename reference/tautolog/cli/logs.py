@@ -7,6 +7,15 @@ import logging
 from datetime import UTC, datetime
 
 
+class PlainLines(logging.Formatter):
+    """Clients choose the names in many messages. A name must not be able to imitate a line, for example of the audit log."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        """Indent all lines after the first one, and escape other control characters."""
+        lines = super().format(record).split("\n")
+        return "\n    ".join(line if line.isprintable() else repr(line)[1:-1] for line in lines)
+
+
 class JsonLines(logging.Formatter):
     """Each object has `time`, `level`, `logger` and `message`, and the named arguments of the message."""
 
@@ -29,7 +38,7 @@ class JsonLines(logging.Formatter):
 def start(level: str, log_format: str, node_id: int | None = None, audit_log: str | None = None) -> None:
     """Set up the log of this process. The nodes of a cluster may share a terminal, so their lines have the `node_id`."""
     node = "" if node_id is None else f"node {node_id}: "
-    plain = logging.Formatter(f"%(asctime)s %(levelname)s {node}%(message)s")
+    plain = PlainLines(f"%(asctime)s %(levelname)s {node}%(message)s")
     handler = logging.StreamHandler()
     handler.setFormatter(JsonLines(node_id) if log_format == "json" else plain)
     logging.basicConfig(level=level.upper(), handlers=[handler], force=True)  # a forked broker has inherited a handler

@@ -260,14 +260,16 @@ def _with_login_of_nodes(settings: dict[str, str], clients: list[str]) -> dict[s
         return settings
     user = f"node-{secrets.token_hex(8)}"
     login = f'ScramLoginModule required username="{user}" password="{secrets.token_hex(32)}";'
+    if settings.get("authorizer.class.name"):
+        settings = settings | {"super.users": f"{settings.get('super.users', '')};User:{user}".lstrip(";")}
     return settings | {
         "listener.security.protocol.map": f"{protocols},{CONTROLLERS}:SASL_PLAINTEXT".lstrip(","),
-        "super.users": f"{settings.get('super.users', '')};User:{user}".lstrip(";"),
         "sasl.mechanism.controller.protocol": "SCRAM-SHA-256",
         "listener.name.controller.scram-sha-256.sasl.jaas.config": login,
     }
 
 
 def _toml(configs: dict[str, str]) -> str:
-    """Configs as TOML; a JSON string is a TOML string."""
-    return "".join(f"{json.dumps(name)} = {json.dumps(text)}\n" for name, text in configs.items())
+    """Configs as TOML; a JSON string is a TOML string, unless it has surrogates or the character DEL."""
+    lines = (f"{json.dumps(name)} = {json.dumps(text, ensure_ascii=False)}\n" for name, text in configs.items())
+    return "".join(lines).replace("\x7f", r"\u007f")

@@ -82,6 +82,11 @@ def test_acl_without_an_effect_is_wrong_usage(served, options):
     run(served, f"acl add anna --operation read {options}", 64)
 
 
+@pytest.mark.parametrize("principal", ["user:anna", "USER:anna", "system:serviceaccount:shop"])
+def test_acl_for_a_principal_that_no_client_has_is_wrong_usage(served, principal):
+    assert "User:NAME" in run(served, f"acl add {principal} --deny --operation read --topic a", 64)
+
+
 def throttle_ms(connection):
     connection.send(MetadataRequest([]), 9)
     return connection.receive().throttle_time_ms

@@ -151,3 +151,28 @@ def test_wrong_config_is_explained_without_its_secret(issuer, name, value, reaso
     with pytest.raises(SettingsError, match=reason) as refusal:
         Security(BrokerConfig(good | {name: value}), ["SSL", "SASL_SSL"], "CONTROLLER", print)
     assert "hidden" not in str(refusal.value)
+
+
+@pytest.mark.parametrize("listener", ["SSL", "SASL_SSL"])
+def test_config_of_a_running_listener_may_have_the_white_space_of_java(issuer, listener):
+    config = BrokerConfig(issuer.settings())
+    policy = Security(config, [listener], None, print).policies[listener]
+    config.change(for_all={}, for_this={f"listener.name.{listener.lower()}.ssl.client.auth": "\x01required"})
+    assert policy.current().tls.verify_mode.name == "CERT_REQUIRED"
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("ssl.client.auth", "required"),
+        ("security.inter.broker.protocol", "SSL"),
+        ("inter.broker.listener.name", "sasl_ssl"),
+        ("super.users", "User:admin"),
+        ("allow.everyone.if.no.acl.found", "false"),
+    ],
+)
+def test_protection_without_an_effect_causes_a_warning(issuer, name, value):
+    others = {"sasl.enabled.mechanisms": "PLAIN", "allow.anonymous.listeners": "CONTROLLER"}
+    config, lines = BrokerConfig(issuer.settings() | others | {name: value}), []
+    Security(config, ["SASL_SSL"], "CONTROLLER", lambda _, text: lines.append(text)).attach(config, dict)
+    assert [line.split()[0] for line in lines] == [name]

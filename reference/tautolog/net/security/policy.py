@@ -9,11 +9,12 @@ from __future__ import annotations
 import os
 import secrets
 import ssl
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.configs.definitions import Source
 from tautolog.core.security import scram
 from tautolog.net.node import Say
 from tautolog.net.security import tls
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from tautolog.net.security.tokens import Tokens
 
 _FILES: Final = ("ssl.keystore.location", "ssl.key.location", "ssl.truststore.location")
+_OF_AUTHORIZER: Final = ("super.users", "allow.everyone.if.no.acl.found")
 _CLASSES: Final = (
     "principal.builder.class",
     "sasl.server.callback.handler.class",
@@ -42,6 +44,7 @@ class Security:
     def __init__(self, config: BrokerConfig, clients: Sequence[str], nodes: str | None, say: Say) -> None:
         self.config = config
         self.say = say
+        self._nodes = nodes
         self.users: Users = dict
         self.configured_users = False
         """Whether `sasl.jaas.config` of a listener for clients has users."""
@@ -60,10 +63,28 @@ class Security:
         self.config, self.users = config, users
         for policy in self.policies.values():
             policy.start()
+        for name, reason in self._without_effect():
+            self.say("warning", f"{name} has no effect: {reason}")
+
+    def _without_effect(self) -> Iterator[tuple[str, str]]:
+        """The configs that ask for a protection which this node does not have, each with the reason."""
+        config = self.config
         prefixes = tuple(f"listener.name.{name.lower()}." for name in self.policies)
-        for name in (name for _, layer in config.all_layers() for name in layer):
+        for name in dict(config.all_layers())[Source.STATIC_BROKER]:
             if name.startswith("listener.name.") and not name.startswith(prefixes):
-                self.say("warning", f"{name} has no effect: the listeners have the prefixes {' '.join(prefixes)}")
+                yield name, f"the listeners have the prefixes {' '.join(prefixes)}"
+            if name in _OF_AUTHORIZER and not config.get_str("authorizer.class.name"):
+                yield name, "without authorizer.class.name, each client may do everything"
+        for prefix, policy in zip(prefixes, self.policies.values(), strict=True):
+            if policy.ignores_client_auth():
+                yield "ssl.client.auth", f"the listener {policy.name} has SASL, so it needs {prefix}ssl.client.auth"
+        if self._nodes and not self.policies[self._nodes].protocol.tls:
+            reason = f"all traffic between nodes uses the listener {self._nodes}, which has no TLS"
+            named = self.policies.get(config.get_str("inter.broker.listener.name").upper())
+            if named and named.protocol.tls:
+                yield "inter.broker.listener.name", reason
+            if config.get_str("security.inter.broker.protocol").endswith("SSL"):
+                yield "security.inter.broker.protocol", reason
 
 
 class Loaded(NamedTuple):
@@ -112,6 +133,11 @@ class Policy:
             return False  # a change of `ssl.client.auth` must not undo the check at the start
         return self._open or not (self._security.configured_users or self._security.users())
 
+    def ignores_client_auth(self) -> bool:
+        """KIP-684: `ssl.client.auth` without the prefix applies only to listeners without SASL."""
+        own = self._security.config.text(f"listener.name.{self.name.lower()}.ssl.client.auth")
+        return self.protocol is SecurityProtocol.SASL_SSL and not own and self.settings()["ssl.client.auth"] != "none"
+
     def current(self) -> Loaded:
         """Return the state for a new connection."""
         if self.protocol is not SecurityProtocol.PLAINTEXT:
@@ -137,10 +163,8 @@ class Policy:
         _refuse_classes(settings)
         context = rules = client = None
         mechanisms = {}
-        if self.protocol.sasl and not self._security.config.text(f"listener.name.{self.name.lower()}.ssl.client.auth"):
-            settings["ssl.client.auth"] = (
-                "none"  # without the prefix, it applies only to listeners without SASL (KIP-684)
-            )
+        if self.ignores_client_auth():
+            settings["ssl.client.auth"] = "none"
         if self.protocol.tls:
             context = tls.server_context(settings)
             rules = MappingRules(settings.get("ssl.principal.mapping.rules", ""))

@@ -18,7 +18,7 @@ OAUTHBEARER: Final = "OAUTHBEARER"
 MAX_FILE_BYTES: Final = 4 * 1024 * 1024
 
 _OPTION: Final = r"""([^\s=;"']+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;"']+))"""
-_JAAS: Final = rf"\s*[\w.$]+\s+(?i:required|requisite|sufficient|optional)((?:\s+{_OPTION})*)\s*;?\s*"
+_JAAS: Final = rf"\s*[\w.$]+\s+(?i:required|requisite|sufficient|optional)((?:\s+{_OPTION})*)\s*(?:;\s*)?"
 
 
 class SettingsError(Exception):
