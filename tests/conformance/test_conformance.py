@@ -1,11 +1,9 @@
 """The same conversation with Apache Kafka and with Tautolog must give the same notes.
 
-The tests use a live Apache Kafka 4.4.0 if Java and Maven are installed. Otherwise they use its recorded answers.
+`make test` compares Tautolog with the recorded answers of Apache Kafka 4.4.0. `make nightly` compares these with a live one.
 """
 
 from __future__ import annotations
-
-import os
 
 import pytest
 
@@ -19,30 +17,18 @@ def ours(serve_session):
     return serve_session(settings=runner.SETTINGS).bootstrap
 
 
+@pytest.fixture(scope="session")
 def live_kafka(tmp_path_factory):
-    """The address of a live Apache Kafka, or None if it cannot run."""
-    if os.environ.get("TAUTOLOG_KAFKA") == "recorded" or ApacheKafka.missing() is not None:
-        yield None
-        return
+    if (why := ApacheKafka.missing()) is not None:
+        pytest.skip(f"no live Apache Kafka: {why}")
     with ApacheKafka(tmp_path_factory.mktemp("kafka"), settings=runner.SETTINGS) as running:
         yield running.bootstrap
 
 
-@pytest.fixture(scope="session")
-def kafka(tmp_path_factory):
-    yield from live_kafka(tmp_path_factory)
-
-
-@pytest.fixture(scope="session")
-def second_kafka(tmp_path_factory):
-    """One broker can hold each conversation only once, because the topics exist afterwards."""
-    yield from live_kafka(tmp_path_factory)
-
-
 @pytest.mark.xdist_group("conformance")
 @pytest.mark.parametrize("name", CONVERSATIONS)
-def test_answers_equal_those_of_kafka(name, ours, kafka):
-    theirs = runner.recorded(name) if kafka is None else runner.run(name, kafka)
+def test_answers_equal_those_of_kafka(name, ours):
+    theirs = runner.recorded(name)
     notes = runner.run(name, ours)
     assert runner.unexpected(name, theirs, notes) == []
     assert runner.stale(name, theirs, notes) == [], "listed differences that no longer exist"
@@ -50,10 +36,8 @@ def test_answers_equal_those_of_kafka(name, ours, kafka):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("name", CONVERSATIONS)
-def test_recordings_equal_the_answers_of_a_live_kafka(name, second_kafka):
-    if second_kafka is None:
-        pytest.skip(f"no live Apache Kafka: {ApacheKafka.missing()}")
-    assert list(runner.differences(runner.recorded(name), runner.run(name, second_kafka))) == []
+def test_recordings_equal_the_answers_of_a_live_kafka(name, live_kafka):
+    assert list(runner.differences(runner.recorded(name), runner.run(name, live_kafka))) == []
 
 
 def test_number_of_conversations():
