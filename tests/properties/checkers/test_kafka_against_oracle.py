@@ -13,7 +13,7 @@ from tautolog_checkers import check_history
 from tautolog_checkers.graph.components import components
 from tautolog_checkers.graph.cycles import shortest_cycle, shortest_path
 from tautolog_checkers.kafka import checker
-from tautolog_checkers.kafka.checks import final_read, run_events
+from tautolog_checkers.kafka.checks import final_read, run_events, share_groups
 
 ALLOWED = {"fractured-read", "G-single", "G2", "unseen", "int-send-skip"}
 """Classes that occur in correct histories, because readers lag and transactions interleave."""
@@ -135,8 +135,8 @@ def caught(known, change=list):
     return False
 
 
-OPERATION_CHECKS = [check for check in checker.CHECKS if check not in {final_read, run_events}]
-"""The other two checks need events of the run. These histories do not have such events."""
+OPERATION_CHECKS = [check for check in checker.CHECKS if check not in {final_read, run_events, share_groups}]
+"""These histories have no events of a run or of share groups. `test_share_against_oracle.py` has those of share groups."""
 
 
 @pytest.mark.parametrize("check", OPERATION_CHECKS, ids=lambda check: check.__name__.rsplit(".", 1)[1])
