@@ -20,7 +20,7 @@ from tautolog.sim.shrinking import shrink
 from tautolog.sim.world import World
 from tautolog.testing.forks import RunDied, run_all
 from tautolog.testing.run import Result, Settings, Test, run
-from tautolog.testing.unsupported import load_compiled
+from tautolog.testing.unsupported import CannotSimulate, load_compiled
 from tautolog.wire.codec import compile_all
 
 FOLDER: Final = ".tautolog"
@@ -149,8 +149,8 @@ class Explorer:
         )
 
     def _draw(self, plan: Plan, path: Path, error: str) -> str:
-        """Write the picture of a failure, and return the line that names it. A run that died has none."""
-        if error == "died":
+        """Write the picture of a failure, and return the line that names it. A run that died or was refused has none."""
+        if error.startswith(("died", CannotSimulate.__name__)):
             return ""
         [(result, _)] = self.runs([(plan.seed, plan.faults)], drawn=True)
         if result.error != error:
