@@ -1,5 +1,6 @@
 """Hypothesis profiles, and fixtures that start brokers. The default profile is deterministic, the one of `make nightly` is long."""
 
+import gc
 import itertools
 import os
 
@@ -15,6 +16,13 @@ settings.register_profile(
 )
 settings.register_profile("nightly", max_examples=5000, deadline=None, suppress_health_check=list(HealthCheck))
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "default"))
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _small_heap():
+    """Hide the objects of earlier modules from the garbage collector. With them, each full collection takes about a second."""
+    gc.collect()
+    gc.freeze()
 
 
 def factory(folder):

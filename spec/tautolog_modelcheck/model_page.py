@@ -217,7 +217,7 @@ def overview(models: list[Model]) -> str:
     listed = _table(("model", "guarantee", "description", "status", "source"), guarantees)
     every = sum(_obligations(model) for model in models if model.proved)
     closing = (
-        f"Every test run checks all {every:,} obligations. The answer `unknown` counts as a failure. "
+        f"The nightly tests check all {every:,} obligations. The answer `unknown` counts as a failure. "
         "[Mutation tests](../mutations.md) show which check needs which part of a model."
     )
     steps = [

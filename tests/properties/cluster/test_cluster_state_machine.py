@@ -1,5 +1,6 @@
 """Hypothesis chooses faults at three brokers, and shrinks a run that loses an acknowledged record or offset to its shortest form."""
 
+import pytest
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
@@ -70,9 +71,10 @@ class ThreeBrokers(RuleBasedStateMachine):
             self.world.settled()
 
 
-def test_three_brokers_lose_no_acknowledged_record():
+@pytest.mark.parametrize("examples", [15, pytest.param(200, marks=pytest.mark.nightly)])
+def test_three_brokers_lose_no_acknowledged_record(examples):
     options = settings(
-        max_examples=60,
+        max_examples=examples,
         stateful_step_count=50,
         deadline=None,
         suppress_health_check=list(HealthCheck),

@@ -135,7 +135,7 @@ BUGS = [
     Bug(skips_a_batch_in_fetches, "calm", 5, {"poll-skip", "int-poll-skip", "committed-unread"}),
     Bug(accepts_commits_of_any_generation, "process", 110, {"broker-failed"}),
     Bug(loses_committed_offsets_at_a_restart, "process", 4, {"committed-offset-regression"}),
-    Bug(assigns_the_same_partitions_to_all_members, "calm", 0, {"two-owners"}),
+    Bug(assigns_the_same_partitions_to_all_members, "small", 0, {"two-owners"}),
     Bug(answers_before_the_sync, "power-cut", 0, {"vanished"}),
     Bug(loses_the_last_batch_in_recovery, "process", 2, {"vanished", "inconsistent-offsets"}),
     Bug(never_answers_heartbeats, "calm", 6, {"unconverged"}),

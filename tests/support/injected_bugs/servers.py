@@ -130,5 +130,5 @@ BUGS = [
     Bug(waiting_request_is_dropped, "calm", 2),
     Bug(earlier_timer_does_not_replace_a_later_one, "calm", 22),
     Bug(answer_of_another_produce_request_is_sent, "calm", 0),
-    Bug(unanswered_call_has_no_outcome, "cluster", 402),
+    Bug(unanswered_call_has_no_outcome, "cluster", 402, slow=True),
 ]

@@ -171,6 +171,7 @@ def test_implied_parts_of_an_explored_model(swapping):
     assert results["ask requires ¬waiting(node)"] == ("", "", {})
 
 
+@pytest.mark.nightly
 def test_the_bug_catalogue_explains_a_part():
     model = load("groups")
     tester, entry = MutationTester(model), find_bug("STICKY_ASSIGNMENT")

@@ -15,8 +15,8 @@ from tautolog_spec.language import FALSE, Step, action, auxiliary, forall
 from tautolog_spec.models import MODULES, load
 
 PROVED = [name for name in MODULES if load(name).proved]
-SLOW = {"replication-elr"}
-"""Models whose proof takes about a minute."""
+SLOW = {"quorum", "replication-async", "replication-elr", "transactions"}
+"""Models whose proof takes 20 seconds or more."""
 
 
 @pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.nightly] * (name in SLOW)) for name in PROVED])
