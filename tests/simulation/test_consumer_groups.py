@@ -5,6 +5,7 @@ from __future__ import annotations
 import attrs
 import pytest
 
+from support.traces import failures
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.core.protections import Protection
@@ -28,5 +29,4 @@ def test_second_owner_is_found_without_the_protection():
 @pytest.mark.nightly
 @pytest.mark.parametrize("first", range(0, 2000, 50))
 def test_two_thousand_seeds_hold(first):
-    results = [run_seed(seed, FULL) for seed in range(first, first + 50)]
-    assert [result.seed for result in results if result.outcome is not Outcome.HOLDS] == []
+    assert failures(FULL, range(first, first + 50)) == []

@@ -5,7 +5,7 @@ from __future__ import annotations
 import attrs
 import pytest
 
-from support.traces import validated
+from support.traces import failures, validated
 from tautolog.campaign import sharing
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
@@ -47,7 +47,4 @@ def test_missing_dead_letter_is_found(monkeypatch):
 @pytest.mark.nightly
 @pytest.mark.parametrize("first", range(0, 2000, 50))
 def test_two_thousand_seeds_hold(first):
-    for seed in range(first, first + 50):
-        result = run_seed(seed, FULL, traced=seed % 5 == 0)
-        assert result.outcome is Outcome.HOLDS, f"seed {seed}: {result.verdict.reason}"
-        assert "share" not in result.traces or conformance(result).verdict == "holds", f"seed {seed}"
+    assert failures(FULL, range(first, first + 50)) == []

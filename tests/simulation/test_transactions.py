@@ -8,7 +8,7 @@ import attrs
 import pytest
 
 from support.sim_lab import Lab
-from support.traces import validated
+from support.traces import failures, validated
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.core.messages.write_txn_markers import (
@@ -101,18 +101,6 @@ def test_power_cut_after_the_decision_leaves_one_outcome(after_ms):
     assert read(lab, "reader") == [[b"a"], [b"b"]]
 
 
-def failures(seeds):
-    """The failed runs, and the wrong steps in their traces."""
-    results = [run_seed(seed, TRANSACTIONS, traced=True) for seed in seeds]
-    found = [(one.seed, one.verdict.reason) for one in results if one.outcome is not Outcome.HOLDS]
-    for one in results:
-        for model, trace in one.traces.items():
-            conformance = validated(trace.decode().splitlines())
-            if conformance.verdict != "holds":
-                found.append((one.seed, f"line {conformance.line} of {model}: {conformance.reason}"))
-    return found
-
-
 def test_one_seed_holds_and_tests_something():
     result = run_seed(5, attrs.evolve(TRANSACTIONS, seconds=5), traced=True)
     events = [json.loads(line) for line in result.history.splitlines()]
@@ -125,4 +113,4 @@ def test_one_seed_holds_and_tests_something():
 @pytest.mark.nightly
 @pytest.mark.parametrize("first", range(0, 2000, 50))
 def test_two_thousand_seeds_hold(first):
-    assert failures(range(first, first + 50)) == []
+    assert failures(TRANSACTIONS, range(first, first + 50)) == []

@@ -7,6 +7,7 @@
 * The coordinator of a group has the offsets that are in the log. Together with the other invariants, this means that
   no committed offset is lost.
 * In a consumer group of KIP-848, a partition has one owner. The next one gets it only when it was released.
+* In a streams group, the same is true for an active task. No two threads of a process have the same task.
 
 `Invariants.check` raises `BrokenInvariant`. It reads the brokers' memory and disks, and changes nothing. It reads each record once
 at each broker, and again after a change of the leader.
@@ -23,6 +24,8 @@ import attrs
 from tautolog.core.broker import Broker
 from tautolog.core.groups.consumer_group import ConsumerGroup
 from tautolog.core.groups.records import OffsetKey, read_key, read_offset
+from tautolog.core.groups.streams_group import StreamsGroup
+from tautolog.core.groups.streams_tasks import ACTIVE, STANDBY, by_subtopology
 from tautolog.core.journal import Replay
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.partition.partition import Partition
@@ -77,6 +80,19 @@ def partition_name(broker: Broker, place: Place) -> str:
     return f"{place[0].hex() if topic is None else topic.name}-{place[1]}"
 
 
+def _exclusive(broker: Broker, group: ConsumerGroup | StreamsGroup, member_id: str) -> list[str]:
+    """The names of the partitions or tasks of a member that no other member may have."""
+    current = group.assignments[member_id]
+    places = [*current.assigned, *current.revoking]
+    if isinstance(group, ConsumerGroup):
+        return [partition_name(broker, place) for place in places]
+    active, standby = (
+        [f"task {name}_{index}" for name, indexes in by_subtopology(places, role) for index in indexes]
+        for role in (ACTIVE, STANDBY)
+    )
+    return active + [f"{name} in {group.members[member_id].process.process_id}" for name in active + standby]
+
+
 class Invariants:
     """Remembers the committed records and all leaders of a run."""
 
@@ -111,14 +127,14 @@ class Invariants:
     def _partitions_have_one_owner(broker: Broker) -> None:
         """`released_before_given` in the model."""
         for group in broker.groups.groups.values():
-            if not isinstance(group, ConsumerGroup):
+            if not isinstance(group, (ConsumerGroup, StreamsGroup)):
                 continue
-            owners: dict[Place, str] = {}
-            for member_id, current in group.assignments.items():
-                for place in (*current.assigned, *current.revoking):
-                    other = owners.setdefault(place, member_id)
+            owners: dict[str, str] = {}
+            for member_id in group.assignments:
+                for name in _exclusive(broker, group, member_id):
+                    other = owners.setdefault(name, member_id)
                     if other != member_id:
-                        text = f"group {group.group_id}: {partition_name(broker, place)} has two owners, {other} and {member_id}"
+                        text = f"group {group.group_id}: {name} has two owners, {other} and {member_id}"
                         raise BrokenInvariant(broker.node_id, text)
 
     def _check_partitions(self, checked: Checked) -> None:

@@ -45,7 +45,7 @@ class Profile:
     transactions: bool = False
     """Whether some clients use transactions. Then all consumers read only committed records."""
     group_protocol: str = "classic"
-    """The protocol of the groups: `classic`, `consumer` (KIP-848) or `share` (KIP-932)."""
+    """The protocol of the groups: `classic`, `consumer` (KIP-848), `share` (KIP-932) or `streams` (KIP-1071)."""
     small: bool = False
     """Whether the only clients are a producer and one small group, which send and poll about twice a second."""
     victims: str = ""
@@ -121,6 +121,16 @@ PROFILES: Final = {
             seconds=12,
             group_protocol="share",
             small=True,
+        ),
+        Profile(
+            "streams-groups",
+            "three brokers, and a streams group with active and standby tasks; all faults",
+            (*_ALL, "rolling-restart"),
+            POWER + SYNC,
+            brokers=3,
+            group_protocol="streams",
+            small=True,
+            certain=("client-kill", "client-kill", "client-pause"),  # otherwise tasks rarely move
         ),
         Profile(
             "control-unsynced",

@@ -3,7 +3,8 @@
 A broker that confirms something too early loses data only if a fault strikes in the next milliseconds. A campaign needs thousands of seeds
 to meet that moment. These checks report the wrong step itself, so they need no fault:
 
-* A group accepts a commit only from the member that has the partition (KIP-848), or from a member of the current generation.
+* A group accepts a commit only from the member that has the partition (KIP-848) or its task (KIP-1071), or from a member of the
+  current generation.
 * A coordinator confirms a commit of offsets only when its records are below the high watermark.
 * The active controller commits metadata only when a majority of the voters has synced it.
 
@@ -21,6 +22,8 @@ from tautolog.core.broker import Broker
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic_group import ClassicGroup
 from tautolog.core.groups.consumer_group import ConsumerGroup
+from tautolog.core.groups.streams_group import StreamsGroup
+from tautolog.core.groups.streams_tasks import task
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.offset_commit import OffsetCommitResponse
 from tautolog.core.node import METADATA_FOLDER, Durable, Token
@@ -55,11 +58,14 @@ def only_owners_commit(broker: Broker) -> None:
     def checked(version: int, group_id: str, epoch: int, member_id: str, *others: Any) -> ErrorCode:
         error = check_commit(version, group_id, epoch, member_id, *others)
         group = broker.groups.groups.get(group_id)
-        if error or not isinstance(group, ConsumerGroup) or member_id not in group.assignments:
+        if error or not isinstance(group, (ConsumerGroup, StreamsGroup)) or member_id not in group.assignments:
             return error
         current = group.assignments[member_id]
         for place in others[-1]:
-            if place not in current.assigned and place not in current.revoking:
+            owned = place
+            if isinstance(group, StreamsGroup):
+                owned = task(group.configured.readers.get(place[0], ""), place[1])
+            if owned not in current.assigned and owned not in current.revoking:
                 name = partition_name(broker, place)
                 text = f"group {group_id} accepts a commit of {member_id} for {name}, which this member does not have"
                 raise BrokenInvariant(broker.node_id, text)

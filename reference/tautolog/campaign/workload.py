@@ -44,12 +44,12 @@ _TRANSACTIONAL_REQUESTS: Final = (24, 25, 26, 28)
 Make = Callable[[ClientProcess], Any]
 
 _SHORT_SESSIONS = {
-    "group.consumer.min.session.timeout.ms": "1000",
-    "group.consumer.session.timeout.ms": "5000",
-    "group.consumer.min.heartbeat.interval.ms": "100",
-    "group.consumer.heartbeat.interval.ms": "1000",
+    "min.session.timeout.ms": "1000",
+    "session.timeout.ms": "5000",
+    "min.heartbeat.interval.ms": "100",
+    "heartbeat.interval.ms": "1000",
 }
-"""In a group of KIP-848, the broker chooses the session timeout. Its default is longer than a run."""
+"""In a group of KIP-848 or KIP-1071, the broker chooses the session timeout. Its default is longer than a run."""
 
 _SLOW_MS = (200, 1000)
 """The shortest and the longest pause of the clients of a small workload."""
@@ -96,10 +96,7 @@ class Participants:
 
     def _broker_settings(self) -> dict[str, str]:
         stream = self._stream
-        sessions = _SHORT_SESSIONS if self.profile.group_protocol == "consumer" else {}
-        if self.profile.group_protocol == "share":
-            sessions = sharing.broker_settings(stream, self.profile.brokers)
-        return sessions | {
+        return self._group_settings() | {
             "group.initial.rebalance.delay.ms": str(stream.pick([0, 500, 3000])),
             "group.min.session.timeout.ms": "1000",
             "offsets.topic.num.partitions": str(stream.pick([1, 3] if self.profile.small else [1, 3, 50])),
@@ -111,6 +108,16 @@ class Participants:
             "transaction.state.log.min.isr": str(min(2, self.profile.brokers)),
             "transaction.state.log.num.partitions": "3",
         }
+
+    def _group_settings(self) -> dict[str, str]:
+        stream, protocol = self._stream, self.profile.group_protocol
+        if protocol == "share":
+            return sharing.broker_settings(stream, self.profile.brokers)
+        settings = {} if protocol == "classic" else dict(_SHORT_SESSIONS)
+        if protocol == "streams":
+            settings["num.standby.replicas"] = str(stream.below(3))
+            settings["initial.rebalance.delay.ms"] = str(stream.pick([0, 3000]))
+        return {f"group.{protocol}.{name}": value for name, value in settings.items()}
 
     # clients
 
@@ -311,14 +318,15 @@ class Participants:
             "auto_offset_reset": "earliest",
             "api_timeout_ms": stream.between(3000, 15_000),
         }
-        members = 2 if self.profile.small else stream.between(1, 3)
+        protocol = self.profile.group_protocol
+        members = (3 if protocol == "streams" else 2) if self.profile.small else stream.between(1, 3)
         names = [f"{group_id}-member-{number + 1}" for number in range(members)]
         names += [name for name in self._fixed if name.startswith(f"{group_id}-") and name not in names]
         for number, name in enumerate(names):
             options["instance_id"] = f"{group_id}-instance-{number + 1}" if fixed else None
             own = {**options, **self._consumer_options(), **self._fixed.get(name, {})}
-            if self.profile.group_protocol == "consumer":
-                own |= {"group_protocol": "consumer", "speaks": {}, "heartbeat_interval_ms": 1000}
+            if protocol != "classic":
+                own |= {"group_protocol": protocol, "speaks": {}, "heartbeat_interval_ms": 1000}
             make = self._member(own, commits)
             self._add(self.members, name, make)
 

@@ -23,6 +23,7 @@ from tautolog.sim.clients.group import Membership
 from tautolog.sim.clients.link import Address, Failure, Outcome
 from tautolog.sim.clients.offsets import OffsetCalls
 from tautolog.sim.clients.protocol import TopicPartition
+from tautolog.sim.clients.streams_membership import StreamsMembership
 
 EARLIEST, LATEST = -2, -1
 
@@ -102,8 +103,8 @@ class _Commit:
 class Consumer(ClusterClient):
     """One consumer. The options have the names and defaults of Kafka's consumer. Times are in milliseconds.
 
-    Without `group_id` only `assign` works. `group_protocol` is `classic` or `consumer`. `auto_offset_reset` is `earliest`, `latest` or `none`.
-    `committed_only` is the isolation level `read_committed`.
+    Without `group_id` only `assign` works. `group_protocol` is `classic`, `consumer` or `streams`.
+    `auto_offset_reset` is `earliest`, `latest` or `none`. `committed_only` is the isolation level `read_committed`.
     """
 
     def __init__(
@@ -153,7 +154,8 @@ class Consumer(ClusterClient):
         )
         self.membership: Membership | None = None
         if group_id is not None:
-            self.membership = (ConsumerMembership if group_protocol == "consumer" else Membership)(
+            kinds = {"classic": Membership, "consumer": ConsumerMembership, "streams": StreamsMembership}
+            self.membership = kinds[group_protocol](
                 self,
                 self,
                 group_id=group_id,

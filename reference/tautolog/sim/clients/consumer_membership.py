@@ -7,21 +7,17 @@ a heartbeat confirms this at once. So the other partitions never stop.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Any
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.consumer_group_heartbeat import (
-    Assignment,
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatRequestTopicPartitions,
-    ConsumerGroupHeartbeatResponse,
 )
 from tautolog.sim.clients.group import Membership, Phase
-from tautolog.sim.clients.link import Outcome
+from tautolog.sim.clients.link import Failure, Outcome
 from tautolog.sim.clients.protocol import TopicPartition
-
-CONSUMER_GROUP_HEARTBEAT: Final = 68
 
 _LEAVE, _LEAVE_FOR_A_MOMENT = -1, -2
 
@@ -30,7 +26,9 @@ class ConsumerMembership(Membership):
     """One member. `generation` is its member epoch."""
 
     numbered = False
-    _given: Assignment | None = None
+    key = 68
+    """The API key of the heartbeat."""
+    _given: Any = None
     """An assignment that `poll` must take over."""
     _owned: tuple[TopicPartition, ...] = ()
     _complete = True
@@ -67,17 +65,19 @@ class ConsumerMembership(Membership):
         self.phase = Phase.JOINING
         self._send()
 
-    def _take(self, given: Assignment) -> bool:
+    def _take(self, given: Any) -> bool:
         """Revoke and add partitions. Return False while the client does not know the names of all topics."""
         names = {view.topic_id: name for name, view in self.client.topics.items()}
         if any(part.topic_id not in names for part in given.topic_partitions):
             self.client.refresh_soon()
             return False
-        places = [(names[part.topic_id], index) for part in given.topic_partitions for index in part.partitions]
+        self._own([(names[part.topic_id], index) for part in given.topic_partitions for index in part.partitions])
+        return True
+
+    def _own(self, places: list[TopicPartition]) -> None:
         self.owner.before_join()
         self.owner.on_assigned(places)
         self._owned = tuple(places)
-        return True
 
     # heartbeats
 
@@ -91,18 +91,22 @@ class ConsumerMembership(Membership):
             self.find_coordinator()
             self._beat_later()
             return
-        self.client.call(
-            self.coordinator, CONSUMER_GROUP_HEARTBEAT, self._request, lambda outcome: self._answered(epoch, outcome)
-        )
+        self.client.call(self.coordinator, self.key, self._request, lambda outcome: self._answered(epoch, outcome))
+
+    def _heartbeat(self, member_id: str, epoch: int) -> Any:
+        """A request that has only the identity of the member."""
+        return ConsumerGroupHeartbeatRequest(self.group_id, member_id, epoch, self.instance_id)
+
+    def _assignment(self, answer: Any) -> Any:
+        """The new assignment in an answer, or None."""
+        return answer.assignment
 
     def _request(self, version: int) -> Message:  # noqa: ARG002  # there is only one version
         owned: dict[bytes, list[int]] = {}
         for topic, index in self._owned:
             owned.setdefault(self.client.topics[topic].topic_id, []).append(index)
-        parts = [ConsumerGroupHeartbeatRequestTopicPartitions(*item) for item in owned.items()]
-        request = ConsumerGroupHeartbeatRequest(
-            self.group_id, self.member_id, self.generation, self.instance_id, topic_partitions=parts
-        )
+        request: ConsumerGroupHeartbeatRequest = self._heartbeat(self.member_id, self.generation)
+        request.topic_partitions = [ConsumerGroupHeartbeatRequestTopicPartitions(*item) for item in owned.items()]
         if self._complete:
             request.subscribed_topic_names = self.topics
             request.rebalance_timeout_ms = self.max_poll_interval_ms
@@ -117,10 +121,10 @@ class ConsumerMembership(Membership):
             return
         self._send()
 
-    def _answered(self, epoch: int, outcome: Outcome) -> None:
+    def _answered(self, epoch: int, outcome: Any) -> None:
         if epoch != self._epoch:
             return
-        if not isinstance(outcome, ConsumerGroupHeartbeatResponse):
+        if isinstance(outcome, Failure):
             self._complete = True  # the broker may have changed the assignment
             self.coordinator_lost()
             self._beat_later()
@@ -131,8 +135,7 @@ class ConsumerMembership(Membership):
             self._complete = False
             self._attempt = 0
             self.generation = self.assigned_generation = outcome.member_epoch
-            if outcome.assignment is not None:
-                self._given = outcome.assignment
+            self._given = self._assignment(outcome) or self._given
             self._beat_later()
 
     def _refused(self, error: int) -> None:
@@ -169,5 +172,4 @@ class ConsumerMembership(Membership):
         if coordinator is None or not joined:
             return
         epoch = _LEAVE if self.instance_id is None else _LEAVE_FOR_A_MOMENT
-        request = ConsumerGroupHeartbeatRequest(self.group_id, member_id, epoch, self.instance_id)
-        self.client.call(coordinator, CONSUMER_GROUP_HEARTBEAT, lambda _: request, finish)
+        self.client.call(coordinator, self.key, lambda _: self._heartbeat(member_id, epoch), finish)

@@ -55,6 +55,7 @@ SPOKEN: Final[Mapping[int, tuple[int, int]]] = {
     76: (1, 1),  # ShareGroupHeartbeat
     78: (2, 2),  # ShareFetch
     79: (2, 2),  # ShareAcknowledge
+    88: (0, 1),  # StreamsGroupHeartbeat
 }
 """API key -> the lowest and the highest version that these clients support."""
 
