@@ -103,6 +103,7 @@ PROFILES: Final = {
             _ALL,
             POWER + SYNC,
             brokers=3,
+            seconds=10,
             transactions=True,
         ),
         Profile(
@@ -110,6 +111,7 @@ PROFILES: Final = {
             "three brokers, and consumer groups with the protocol of KIP-848",
             (*NETWORK, *PROCESS, *CLIENT),
             brokers=3,
+            seconds=10,
             group_protocol="consumer",
         ),
         Profile(

@@ -149,6 +149,7 @@ class CopyingApplication(MemberApplication):
         self._transaction = _Transaction(producer, shared, shared.recorder.new_process(owner))
         self._committer = shared.recorder.new_process(owner)
         self._offsets: dict[TopicPartition, int] = {}
+        self._failures = 0
 
     @property
     def copies(self) -> bool:
@@ -177,6 +178,10 @@ class CopyingApplication(MemberApplication):
     def next_wake(self) -> int | None:
         """The time of the next timer, or None."""
         return min((at for at in (self.client.next_wake(), self.producer.next_wake()) if at is not None), default=None)
+
+    def _most(self) -> int:
+        """At the end, each failure halves the next transaction. A large one may always need more time than its timeout."""
+        return max(1, super()._most() >> self._failures)
 
     def _poll(self) -> None:
         self._look()
@@ -224,6 +229,7 @@ class CopyingApplication(MemberApplication):
         recorder = self.shared.recorder
         recorder.complete(self._committer, outcome, "commit", self._committed_offsets(), group=self.group)
         self._transaction.ended(outcome, self.owner)
+        self._failures = self._failures + 1 if outcome != "ok" and self.shared.quiet else 0
         if outcome == "ok":
             self.shared.committed.update({(self.group, place): offset for place, offset in self._offsets.items()})
         else:
