@@ -142,7 +142,7 @@ def test_answer_to_an_old_isr_change_does_not_complete_the_new_one():
     answer = AlterPartitionResponse(0, 0, [AlterPartitionResponseTopicData(partition.topic_id, [refused])])
     world.processes[leader].step(lambda _: sent[0](Answer(3, answer)))
     world.run(1000)
-    assert partition.in_sync.proposal == list(partition.replicas)
+    assert list(partition.in_sync.proposal) == list(partition.replicas)
 
 
 def test_follower_does_not_fetch_during_a_truncation():

@@ -129,6 +129,7 @@ class ReplicationTrace:
             return known.events[-1]
 
         newer = partition.partition_epoch > known.partition_epoch
+        known.proposal = None if newer else known.proposal
         known.partition_epoch = max(partition.partition_epoch, known.partition_epoch)
         if partition.leader_epoch > known.epoch:
             known.epoch = partition.leader_epoch

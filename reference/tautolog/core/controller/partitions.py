@@ -92,10 +92,14 @@ class Partitions:
             error = ErrorCode.UNKNOWN_TOPIC_ID if topic is None else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
             return AlterPartitionResponsePartitionData(index, error)
         partition = topic.partitions[index]
+        current = partition.leader, partition.leader_epoch, partition.partition_epoch
         error = self._refusal(partition, sender, data)
         if not error:
             isr = [member.broker_id for member in data.new_isr_with_epochs]
             error = self._accept(topic, index, partition, isr, recovering=data.leader_recovery_state == 1)
+        elif (sender, data.leader_epoch, data.partition_epoch) == current:
+            # A late copy must not succeed when the reason has gone. An empty change begins the next partition epoch.
+            self._controller.write([PartitionChangeRecord(index, topic.topic_id)])
         if error:
             return AlterPartitionResponsePartitionData(index, error)
         return AlterPartitionResponsePartitionData(

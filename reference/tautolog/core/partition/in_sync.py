@@ -33,7 +33,7 @@ class Progress:
 class InSync:
     """The state during one term as the leader.
 
-    `isr` is the set that the controller knows, `proposal` the set that it has not answered yet.
+    `isr` is the set that the controller knows. `proposal` has the members that wait for its decision, with their broker epochs.
     """
 
     def __init__(
@@ -52,7 +52,7 @@ class InSync:
         self._without = without
         self.replicas = replicas
         self.isr = isr
-        self.proposal: list[int] | None = None
+        self.proposal: dict[int, int] | None = None
         self.progress: dict[int, Progress] = {}
 
     def update(self, replicas: Sequence[int], isr: Sequence[int]) -> None:

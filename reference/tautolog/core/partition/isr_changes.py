@@ -1,8 +1,10 @@
 """Changes of the in-sync replicas: the leader proposes them, and the controller decides (AlterPartition, KIP-497).
 
 A leader proposes to add a follower that has caught up, and to remove one that is too slow. Each proposal contains
-the current partition epoch and the broker epochs of the members, so a late proposal has no effect. Until the answer
-arrives, the leader counts both the old and the new members.
+the current partition epoch and the broker epochs of the members, so a late proposal has no effect.
+
+A leader makes one proposal in a partition epoch, as in the model. It never changes or withdraws it, because a copy can still reach the
+controller. Until the next partition epoch, it counts both the old and the new members. A refusal also begins a new partition epoch.
 """
 
 from __future__ import annotations
@@ -13,7 +15,6 @@ from typing import Final, cast
 
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.alter_partition import (
     AlterPartitionRequest,
     AlterPartitionRequestPartitionData,
@@ -87,8 +88,12 @@ class IsrChanges:
                 self.caught_up(partition, node_id)
 
     def _propose(self, partition: Partition, members: list[int]) -> None:
-        assert partition.in_sync is not None
-        partition.in_sync.proposal = members
+        state = partition.in_sync
+        assert state is not None
+        state.proposal = {node: state.progress[node].broker_epoch if node in state.progress else -1 for node in members}
+        self._send_soon(partition)
+
+    def _send_soon(self, partition: Partition) -> None:
         self._proposed[partition.topic_id, partition.index] = partition
         if not self._busy:
             self._busy = True
@@ -108,11 +113,11 @@ class IsrChanges:
             if state is None or state.proposal is None:
                 continue
             sent[topic_id, index] = partition, partition.partition_epoch
-            epochs = {node: known.broker_epoch for node, known in state.progress.items()} | {self._node_id: own.epoch}
+            epochs = state.proposal | {self._node_id: own.epoch}
             data = AlterPartitionRequestPartitionData(
                 index,
                 partition.leader_epoch,
-                new_isr_with_epochs=[BrokerState(node, epochs.get(node, -1)) for node in state.proposal],
+                new_isr_with_epochs=[BrokerState(*member) for member in epochs.items()],
                 leader_recovery_state=0,
                 partition_epoch=partition.partition_epoch,
             )
@@ -134,8 +139,7 @@ class IsrChanges:
             if data is not None and not data.error_code:
                 self._take(partition, data)
             else:
-                code = ErrorCode.REQUEST_TIMED_OUT if data is None else ErrorCode(data.error_code)
-                self._refused(partition, partition_epoch, code)
+                self._runtime.after(RETRY_MS, partial(self._again, partition, partition_epoch))
         if self._proposed:
             self._busy = True
             self._send()
@@ -149,26 +153,7 @@ class IsrChanges:
             partition.update(state, self._runtime.now, self._runtime.without)
             self.look(partition)
 
-    def _refused(self, partition: Partition, partition_epoch: int, error: ErrorCode) -> None:
-        """Withdraw a proposal after some time, unless the metadata already has another state.
-
-        The controller may have accepted it, so the proposed members count until then.
-        """
-
-        def give_up() -> None:
-            state = partition.in_sync
-            if state is not None and state.proposal is not None and partition.partition_epoch == partition_epoch:
-                state.proposal = None
-                partition.advance_high_watermark()
-                partition.announce()
-                self._runtime.after(RETRY_MS, partial(self.look, partition))
-
-        if error in {ErrorCode.INELIGIBLE_REPLICA, ErrorCode.INVALID_REQUEST, ErrorCode.STALE_BROKER_EPOCH}:
-            self._runtime.after(RETRY_MS, give_up)  # the controller has certainly not accepted it
-        else:
-            self._runtime.after(RETRY_MS, lambda: self._again(partition, partition_epoch))
-
     def _again(self, partition: Partition, partition_epoch: int) -> None:
-        state = partition.in_sync
-        if state is not None and state.proposal is not None and partition.partition_epoch == partition_epoch:
-            self._propose(partition, state.proposal)
+        """Repeat a proposal, unless the metadata already has another state."""
+        if partition.partition_epoch == partition_epoch:
+            self._send_soon(partition)
