@@ -20,7 +20,7 @@ from tautolog.campaign.run import run_seed
 from tautolog_checkers import Outcome
 
 BUGS = (*servers.BUGS, *brokers.BUGS, *replicas.BUGS, *clients.BUGS)
-CAMPAIGN = ("small", "small-cluster", "default", "power-cut")
+CAMPAIGN = ("small", "small-cluster", "default", "power-cut", "cluster")
 
 
 def seconds_to_find(bug: Bug, most: float) -> float | None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
-from tautolog.core.errors import ErrorCode
+from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.messages._base import Buffer
 from tautolog.wire.codec import API_VERSIONS, encode_response
 
@@ -45,8 +45,15 @@ class OpenRequest:
         self.connection.continue_soon()
 
     def answer(self, message: Any) -> None:
-        """Send the answer after the answers to earlier requests. None means that the request gets no answer."""
-        self.answer_bytes = [] if message is None else self.encode(message)
+        """Send the answer after the answers to earlier requests. None means that the request gets no answer.
+
+        One client can store a text that is too long for the version of another client. This ends only the connection of that client.
+        """
+        try:
+            self.answer_bytes = [] if message is None else self.encode(message)
+        except ProtocolError as error:
+            self.connection.refuse(str(error))
+            return
         if self.timing is not None:
             self.timing.answer(sum(map(len, self.answer_bytes)))
         self.connection.answered()

@@ -82,8 +82,12 @@ class _Token:
         """Send the answer."""
         if isinstance(message, ErrorCode):
             self._outer.answer(EnvelopeResponse(None, message))
-        else:
+            return
+        try:
             data = b"".join(encode_response(self._key, self._version, 0, message))[SIZE_BYTES:]
+        except ProtocolError:  # a text is too long for the version of the client
+            self.answer(ErrorCode.UNKNOWN_SERVER_ERROR)
+        else:
             self._outer.answer(EnvelopeResponse(data, ErrorCode.NONE))
 
 

@@ -48,10 +48,15 @@ def test_only_the_end_of_an_admitted_connection_makes_room():
 @pytest.mark.parametrize("name", ["max.connections.per.ip", "listener.name.a.max.connections"])
 def test_limits_change_while_the_broker_runs(name):
     world = World()
-    for wrong in "many", "-1":
+    for wrong in "many", "-1", "0":
         assert world.controller.alter_configs(Resource.BROKER, "1", [Change(name, 0, wrong)]) is not None
     assert world.controller.alter_configs(Resource.BROKER, "1", [Change(name, 0, "3")]) is None
     assert world.admitted() == 3
+
+
+def test_config_of_a_listener_that_needs_a_restart_is_refused():
+    change = Change("listener.name.a.connections.max.reauth.ms", 0, "1000")
+    assert "dynamically" in str(World().controller.alter_configs(Resource.BROKER, "1", [change]))
 
 
 def test_refused_connections_do_not_count_for_a_rate():

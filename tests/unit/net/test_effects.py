@@ -1,15 +1,18 @@
 """Effects of a node are executed at once or after a sync. Their `after` and the fsync policy decide this."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
 from support.small_server import FETCH, PRODUCE, SmallServer, until
 from tautolog.core.messages.fetch import FetchRequest
+from tautolog.core.messages.heartbeat import HeartbeatResponse
 from tautolog.core.messages.produce import ProduceRequest
 from tautolog.core.node import METADATA_FOLDER, Durable, Report, Synced
 from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.net import server as server_module
+from tautolog.net.envelopes import _Token
 from tautolog.net.node import Fsync
 from tautolog.net.server import DiskTooSlow
 
@@ -264,14 +267,24 @@ def test_exception_stops_the_node_and_sends_nothing_more():
     run(scenario())
 
 
-def test_answer_that_cannot_be_encoded_stops_the_node():
+def test_answer_that_cannot_be_encoded_ends_only_its_connection():
     async def scenario():
         async with SmallServer() as server:
             client = await server.client()
             client.heartbeat(1_000_000)  # comes back as an error code, which has two bytes
-            assert "Heartbeat response version 4: cannot write" in str(await server.running)
+            assert await client.reader.read() == b""
+            assert "Heartbeat response version 4: cannot write" in server.said[-1][1]
+            other = await server.client()
+            other.heartbeat(1)
+            assert await other.reader.read(1)
 
     run(scenario())
+
+
+def test_forwarded_answer_that_cannot_be_encoded_becomes_an_error():
+    answers = []
+    _Token(SimpleNamespace(answer=answers.append), 12, 4).answer(HeartbeatResponse(0, 1_000_000))
+    assert [answer.error_code for answer in answers] == [-1]
 
 
 def test_storage_error_at_the_start_is_reported():

@@ -85,7 +85,8 @@ class Reader:
     def _read(self, link: Link) -> Overview:
         view = partitions.look(link)
         up = [node_id for node_id, broker in view.brokers.items() if broker is not None]
-        found = [groups.read(link, group) for group in groups.listed(link, up)[0]]
+        listed, error = groups.listed(link, up)
+        found = [groups.read(link, group) for group in listed]
         committed = {(group.name, *place): offset for group in found for place, offset in group.offsets.items()}
         reading = self._committed.of(committed, time.monotonic())
         leaders = {partition.place: partition.leader for partition in view.partitions}
@@ -104,6 +105,8 @@ class Reader:
             row["bytes"] = sum(sizes[row["broker"]].values()) if row["broker"] in sizes else None
             row["rate"] = total(rate for place, rate in writing.items() if leaders[place] == row["broker"])
         problems = _problems(view, brokers)
+        if error:
+            problems.append("some groups may be missing, because a broker did not list them")
         summary = {
             "time": round(1000 * time.time()),
             "cluster_id": view.cluster_id,

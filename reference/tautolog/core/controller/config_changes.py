@@ -214,7 +214,7 @@ def _check_topic(wish: _Wish) -> Refusal | None:
 def _check_broker(wish: _Wish) -> Refusal | None:
     known = definitions.broker()
     found = {name: known.get(base_name(name)) for name in wish.then}
-    static = [name for name, d in found.items() if d is not None and d.mode == "static" and name == d.name]
+    static = [name for name, d in found.items() if d is not None and d.mode == "static"]
     if static:
         return _bad_request(f"Cannot update these configs dynamically: [{', '.join(static)}]")
     single = [name for name, d in found.items() if d is not None and (d.mode == "broker" or name != d.name)]
@@ -235,13 +235,15 @@ def _check_broker(wish: _Wish) -> Refusal | None:
         return _bad_config(f"Broker-level {MIN_INSYNC} cannot be altered while ELR is enabled.")
     if not wish.resource and MIN_INSYNC in wish.now and MIN_INSYNC not in wish.then:
         return _bad_config(f"Cluster-level {MIN_INSYNC} cannot be removed while ELR is enabled.")
-    return _check_limits(BrokerConfig(wish.then))
+    return _check_limits(wish.then)
 
 
-def _check_limits(config: BrokerConfig) -> Refusal | None:
+def _check_limits(values: Mapping[str, str]) -> Refusal | None:
     """Refuse a limit that admits no client. It would outlast a restart, and nobody could connect to remove it."""
-    for name in "max.connections", "max.connection.creation.rate":
-        if not config.get_int(name):
+    config = BrokerConfig(values)
+    for name, text in values.items():
+        base = base_name(name)
+        if base in {"max.connections", "max.connection.creation.rate"} and not definitions.broker()[base].read(text):
             return _bad_request(f"With {name}=0, no client could connect again. Choose at least 1.")
     overrides = definitions.counts_by_address(config.get_str("max.connections.per.ip.overrides"))
     if max([config.get_int("max.connections.per.ip"), *overrides.values()]) == 0:
