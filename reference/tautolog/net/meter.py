@@ -35,7 +35,9 @@ BUCKETS_MS: Final = (0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000,
 _BUCKETS_S: Final = tuple(bound / 1000 for bound in BUCKETS_MS)
 BUSY: Final = 100
 """A connection is busy above this number of produce or fetch requests in a second."""
-MOST_SKIPPED: Final = 100
+MOST_SKIPPED: Final = 1000
+SKIPPED_S: Final = 0.5
+"""A busy connection skips at most the requests of this time, at its last rate."""
 MOST_CLIENTS: Final = 1000
 LONGEST_ID: Final = 200
 OTHERS: Final = "(others)"
@@ -70,12 +72,12 @@ class Client:
 class Sample:
     """Chooses the measured requests of one connection. The connection skips the next `skip` requests with this `key`."""
 
-    __slots__ = ("_busy_until", "_weight", "key", "skip")
+    __slots__ = ("_busy_until", "_last", "_weight", "key", "skip")
 
     def __init__(self) -> None:
         self.key = self.skip = 0
         self._weight = 1
-        self._busy_until = 0.0
+        self._busy_until = self._last = 0.0
 
     def take(self, key: int, seconds: float) -> int:
         """A request is measured. Return its weight: it also counts for the requests that were skipped before it."""
@@ -84,7 +86,9 @@ class Sample:
             return 1
         self.key = key
         self._busy_until = min(max(self._busy_until, seconds) + weight / BUSY, seconds + 2)
-        self.skip = random.randrange(MOST_SKIPPED) if self._busy_until > seconds + 1 else 0  # noqa: S311  # no secret
+        most = min(MOST_SKIPPED, math.ceil(SKIPPED_S * weight / max(seconds - self._last, 1e-6)))
+        self._last = seconds
+        self.skip = random.randrange(most) if self._busy_until > seconds + 1 else 0  # noqa: S311  # no secret
         self._weight = self.skip + 1
         return weight
 
