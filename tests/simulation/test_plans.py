@@ -1,5 +1,6 @@
 """The plan of each known bug fails without the protection of its name, and holds with it.
 
+`plans/` is a link to these plans. They are in the package, because `tautolog bugs` shows them.
 Each plan in `mended/` failed before a defect of Tautolog was mended.
 """
 
