@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from support.cluster_world import ClusterWorld
+from support.cluster_world import CLIENTS, ClusterWorld
 from tautolog.core.errors import ErrorCode
 from tautolog.core.node import Failure, FailureKind
+
+FETCH = 1
 
 
 class Proposing:
@@ -83,3 +85,28 @@ def test_repeated_proposal_does_not_add_a_follower_that_has_restarted(proposing)
     assert proposing.world.run(5000, lambda: progress[node_id].broker_epoch > checked)
     proposing.answer(0, Failure(FailureKind.TIMED_OUT))
     assert error(proposing.deliver(1)) == ErrorCode.INELIGIBLE_REPLICA
+
+
+def test_former_leader_that_shuts_down_does_not_block_proposals():
+    """It stays in the ISR after it has added its successor. Each refusal would be a record in the metadata log."""
+    world = ClusterWorld(1, replica_lag_time_max_ms=1000).start()
+    world.create("orders", partitions=3)
+    controller = world.controller()
+    index = next(index for index in range(3) if world.leader("orders", index) != controller.node_id)
+    leader = world.processes[world.leader("orders", index)]
+    state = controller.broker.image.partition("orders", index)
+    carry = world.carry
+    world.carry = lambda sender, call: (
+        world.after(20, lambda: world.carry(sender, call), sender)
+        if call.key == FETCH and call.to[1] % CLIENTS == leader.node_id
+        else carry(sender, call)
+    )
+    world.produce(leader.node_id, "orders", index, b"the followers lag")
+    assert world.run(5000, lambda: state.isr == [leader.node_id])
+    leader.step(leader.broker.leave)
+    assert world.run(1000, lambda: controller.broker.image.brokers[leader.node_id].in_controlled_shutdown)
+    before = state.partition_epoch
+    world.carry = carry
+    world.run(500)
+    assert state.partition_epoch - before <= 3
+    assert set(world.processes) - {leader.node_id} <= set(state.isr)

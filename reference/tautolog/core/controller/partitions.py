@@ -131,7 +131,7 @@ class Partitions:
             return ErrorCode.INVALID_REQUEST
         for member in members:
             broker = self._controller.image.brokers.get(member.broker_id)
-            joins = member.broker_id != sender  # a leader that shuts down may add the follower that replaces it
+            joins = member.broker_id not in partition.isr  # a leader that shuts down stays in the ISR of its successor
             if joins and Protection.KIP_841_FENCED_JOIN not in without and (broker is None or not broker.active):
                 return ErrorCode.INELIGIBLE_REPLICA
             if Protection.KIP_903_BROKER_EPOCH not in without and (
