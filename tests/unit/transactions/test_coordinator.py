@@ -181,6 +181,17 @@ def test_transaction_is_aborted_after_its_timeout(world):
     assert end(world, 0, 0)[0] == ErrorCode.INVALID_TXN_STATE
 
 
+def test_transaction_times_out_if_the_clock_of_the_last_coordinator_was_ahead(world):
+    init(world, timeout_ms=500)
+    produce(world, 0, 0)
+    put(world, attrs.evolve(world.broker.transactions.transactions[NAME], started_ms=WALL_MS + 86_400_000))
+    assert stable_offset(world) == 0
+    world.monotonic_ms += 500
+    world.broker.wake(world.now())
+    world.settle()
+    assert stable_offset(world) == 2
+
+
 def test_unused_transactional_ids_expire(world):
     world.restart(transactional_id_expiration_ms=1000, transaction_remove_expired_transaction_cleanup_interval_ms=100)
     init(world)

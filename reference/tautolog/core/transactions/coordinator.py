@@ -120,7 +120,8 @@ class TransactionCoordinator:
             return
         self.transactions[name] = transaction
         if transaction.state is State.ONGOING:
-            left_ms = max(0, transaction.started_ms + transaction.timeout_ms - self._runtime.now.wall_ms)
+            open_ms = max(0, self._runtime.now.wall_ms - transaction.started_ms)  # a clock may have been ahead
+            left_ms = max(0, transaction.timeout_ms - open_ms)
             self._timeouts[name] = self._runtime.after(left_ms, partial(self._time_out, transaction))
 
     def _write(self, transaction: Transaction) -> ErrorCode:
