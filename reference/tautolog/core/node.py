@@ -123,7 +123,7 @@ class Report:
 
 @attrs.frozen
 class Disconnect:
-    """Close the connection of this peer, because it violated the protocol. `reason` becomes a line of the log."""
+    """Close the connection of this peer, because it violated the protocol. The log gets `reason`, unless it is empty."""
 
     peer: Peer
     reason: str

@@ -146,7 +146,8 @@ class Connection(asyncio.BufferedProtocol):
     def refuse(self, reason: str) -> None:
         """End the connection because of a protocol error, and log the reason. Answers to earlier requests are still sent."""
         if self._state is not State.CLOSED:
-            self._listener.say("warning", f"{self.name}: {reason}; the connection is closed")
+            if reason:
+                self._listener.say("warning", f"{self.name}: {reason}; the connection is closed")
             self._send()
             self.close()
 

@@ -1,6 +1,7 @@
 """Permissions, quotas and connection limits of a real broker, with the commands and with real clients."""
 
 import json
+import socket
 from contextlib import closing
 
 import pytest
@@ -11,6 +12,7 @@ from conformance.talk import Connection
 from support.served import TIMEOUT_S, Served
 from tautolog.cli.main import tautolog
 from tautolog.core.configs.definitions import STANDARD_AUTHORIZER
+from tautolog.core.messages.allocate_producer_ids import AllocateProducerIdsRequest
 from tautolog.core.messages.metadata import MetadataRequest
 
 pytestmark = pytest.mark.xdist_group("permissions")
@@ -111,6 +113,24 @@ def test_connection_above_the_limit_is_closed(serve):
         assert second.socket.recv(1) == b""
         assert throttle_ms(first) == 0
     assert "host=127.0.0.1 listener=PLAINTEXT limit=max.connections.per.ip" in served.log_text()
+
+
+def test_node_without_permission_does_not_flood_the_log(serve):
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        host, port = free.getsockname()
+    settings = {
+        "authorizer.class.name": STANDARD_AUTHORIZER,
+        "listeners": f"PLAINTEXT://{host}:0,CONTROLLER://{host}:{port}",
+        "controller.quorum.voters": f"1@{host}:{port}",
+        "node.id": "1",
+    }
+    served = serve(settings=settings)
+    for _ in range(3):
+        node = Connection((host, port), "node")
+        with node.socket:
+            node.send(AllocateProducerIdsRequest(), 0)
+            assert node.socket.recv(1) == b""
+    assert [served.log_text().count(text) for text in ("denied", "super.users", "connection is closed")] == [1, 1, 1]
 
 
 @pytest.mark.nightly

@@ -156,6 +156,18 @@ def test_listener_for_nodes_needs_cluster_action(world, talk):
     assert refusals(talk, world.ask_as(client, *forwarded)) == ["31"]
 
 
+def test_refused_node_is_logged_once_in_a_minute(world, talk):
+    def is_logged(user):
+        return bool(world.ask_as(peer_of(user, CONTROLLERS), *talk.request("fetch")).reason)
+
+    assert [is_logged(user) for user in ("node", "node", "other", "node")] == [True, False, True, False]
+    assert len(world.audit) == 2
+    world.monotonic_ms += 60_000
+    world.broker.wake(world.now())
+    assert is_logged("node")
+    assert len(world.audit) == 3
+
+
 @pytest.mark.parametrize(
     "setting",
     [

@@ -9,12 +9,14 @@ for its own requests, because it could forward them in the name of any client. A
 from __future__ import annotations
 
 from functools import partial
+from typing import Final, NoReturn
 
 from tautolog.core import api
 from tautolog.core.errors import ProtocolError
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.produce import ProduceRequest
 from tautolog.core.metadata.acls import (
+    CLUSTER_NAME,
     Operation,
     ResourceType,
 )
@@ -25,27 +27,48 @@ from tautolog.core.permissions.rules import OPEN, RULES
 from tautolog.core.runtime import EditingToken
 from tautolog.core.services import Services
 
+QUIET_MS: Final = 60_000
+"""A refused node tries again many times in a second. The log has only its first refusal in this time."""
+
 
 def guarded(broker: Services, table: api.Table) -> api.Table:
     """Return handlers that check the permissions first."""
     authorizer = Authorizer(broker.metadata, broker.config)
     handlers = {**api.handlers(), **api.handlers(for_nodes=True)}
     names = {key: handler.name.title().replace("_", "") for key, handler in handlers.items()}
+    guard = _Guard(authorizer)
     return {
-        (key, version): handle if names[key] in OPEN else partial(_handle, authorizer, names[key], handle)
+        (key, version): handle if names[key] in OPEN else partial(_handle, guard, names[key], handle)
         for (key, version), handle in table.items()
     }
 
 
+class _Guard:
+    """The authorizer, and the nodes that it has refused recently."""
+
+    def __init__(self, authorizer: Authorizer) -> None:
+        self.authorizer = authorizer
+        self._logged: set[tuple[str, str]] = set()
+
+    def refuse_node(self, check: Check) -> NoReturn:
+        """Close the connection of a peer that may not act as a node."""
+        node = check.peer.principal, check.peer.host
+        if node in self._logged:
+            raise ProtocolError
+        self._logged.add(node)
+        check.broker.after(QUIET_MS, partial(self._logged.remove, node))
+        check.lacks(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)  # for its audit line
+        raise ProtocolError(f"{check.peer.principal!r} may not act as a node; super.users must name all nodes")
+
+
 def _handle(
-    authorizer: Authorizer, name: str, handle: api.Handle, broker: Services, peer: Peer, request: Request
+    guard: _Guard, name: str, handle: api.Handle, broker: Services, peer: Peer, request: Request
 ) -> Message | None:
+    authorizer = guard.authorizer
     if peer.listener == CONTROLLERS:
         node = peer.forwarder or peer
-        if not authorizer.is_super_user(node) and Check(broker, authorizer, name, node, request).lacks(
-            Operation.CLUSTER_ACTION, ResourceType.CLUSTER
-        ):
-            raise ProtocolError(f"{node.principal!r} may not act as a node; super.users must name all nodes")
+        if not authorizer.allows(node, Operation.CLUSTER_ACTION, ResourceType.CLUSTER, CLUSTER_NAME):
+            guard.refuse_node(Check(broker, authorizer, name, node, request))
         if node is peer:
             return handle(broker, peer, request)
     if authorizer.is_super_user(peer):
