@@ -184,6 +184,11 @@ class Sender:
         if isinstance(failure, KafkaTimeoutError):  # kafka-python does not say which error it got again and again
             raise Failed(f"{self._cluster} did not acknowledge a record in time. {HINT}")
         code = getattr(failure, "errno", None)
+        # a user that may write to no topic gets no producer id; kafka-python reports this only as text
+        if "ClusterAuthorizationFailed" in str(failure):
+            raise Failed(
+                f"{self._cluster} refused a record: the user needs the permission Write on topic {self._topic}"
+            )
         if code is None or code == ErrorCode.UNKNOWN_SERVER_ERROR:
             raise Failed(f"{self._cluster} did not accept a record: {failure}")
         text = str(failure.args[0]) if failure.args else ""

@@ -133,6 +133,15 @@ def test_node_without_permission_does_not_flood_the_log(serve):
     assert [served.log_text().count(text) for text in ("denied", "super.users", "connection is closed")] == [1, 1, 1]
 
 
+def test_produce_names_the_missing_permission(serve):
+    served = serve(settings={"authorizer.class.name": STANDARD_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"})
+    run(served, "topic create orders")
+    run(served, "acl add ANONYMOUS --operation describe --cluster --topic *")
+    result = CliRunner().invoke(tautolog, ["produce", "orders", "--bootstrap", served.bootstrap], input="x\n")
+    assert result.exit_code == 1
+    assert "needs the permission Write on topic orders" in result.output
+
+
 @pytest.mark.nightly
 def test_transaction_of_a_user_with_few_permissions_in_a_cluster(tmp_path):
     def login(user):
