@@ -172,6 +172,8 @@ def combine(settings: dict[str, str], data: Path | None, listen: str | None, adv
     if roles != {"broker", "controller"} and not voters:
         raise Usage("process.roles: a node with one role needs controller.quorum.voters")
     if voters and ("controller" in roles) != (node_id in {voter[0] for voter in voters}):
+        if node_id is None:
+            raise Usage("node.id is missing: set it to the id of this node in controller.quorum.voters")
         expected = "must be" if "controller" in roles else "must not be"
         raise Usage(f"node.id {node_id} {expected} among controller.quorum.voters, because of its process.roles")
     for voter, *address in voters:

@@ -85,6 +85,10 @@ def test_id_outside_the_voters_is_refused(tmp_path):
     assert "node.id 4 must be among controller.quorum.voters" in node(tmp_path, node_id=4)
 
 
+def test_voter_without_an_id_is_refused(tmp_path):
+    assert "node.id is missing" in node(tmp_path, node_id=None)
+
+
 def test_new_node_without_a_cluster_id_is_refused(tmp_path):
     assert "cluster.id is missing" in node(tmp_path, cluster_id=None)
 
