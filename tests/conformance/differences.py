@@ -74,6 +74,12 @@ DIFFERENCES: list[Difference] = [
         "The same: the commit was refused.",
     ),
     Difference(
+        "consumer_group_regular_expressions",
+        "/9/answer/member_epoch",
+        "A new regular expression increases the group epoch at once, and again when its topics are found. Kafka increases it only "
+        "the second time.",
+    ),
+    Difference(
         "share_first_offset",
         "/4/answer/results/0/partitions/0/start_offset",
         "Tautolog stores the first start offset of a group before it delivers records. Kafka stores it with the first acknowledgement. If the "
@@ -130,9 +136,9 @@ OTHERS: dict[str, list[Other]] = {
             "UNKNOWN_SERVER_ERROR",
         ),
         Other(
-            "A member subscribes with a regular expression",
-            "gets partitions with the first answer",
-            "gets partitions later, when a thread has found the topics",
+            "A member subscribes with a new regular expression",
+            "the next heartbeat finds the topics",
+            "a thread finds the topics in the background",
         ),
         Other(
             "A member subscribes with a regular expression, but the package `google-re2` is not installed",

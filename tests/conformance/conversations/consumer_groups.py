@@ -311,3 +311,24 @@ def group_changes_its_protocol(talk: Talk) -> None:
     last = classic.join(talk, name, "c", member, data=consumer_data(topic))
     classic.sync(talk, name, last.generation_id, member, {member: classic_assignment(topic, 0, 1, 2, 3)}, "c")
     fetch(talk, name, {topic: [0, 3]})
+
+
+@conversation
+def consumer_group_regular_expressions(talk: Talk) -> None:
+    """The topics of a new regular expression come with a later heartbeat. Those of a known one come at once."""
+    named, matching, name = talk.topic("named"), talk.topic("matching", 2), group(talk)
+    other = talk.topic("other")
+
+    def later(member: str, epoch: int) -> int:
+        answer = talk.until(lambda: talk.quietly(request(talk, name, member, epoch), 1, "a"), lambda a: a.assignment)
+        describe(talk, name)
+        return int(answer.member_epoch)
+
+    epoch = later(A, join(talk, name, A, named, subscribed_topic_regex=f"{matching}.*").member_epoch)
+    join(talk, name, B, who="b", subscribed_topic_regex=f"{matching}.*")
+    describe(talk, name)
+    beat(talk, name, B, -1, who="b")
+    epoch = beat(talk, name, A, epoch).member_epoch
+    beat(talk, name, A, epoch, subscribed_topic_regex=f"{matching}|{other}")
+    name = group(talk, "only-expression")
+    join(talk, name, A, subscribed_topic_regex=f"{matching}.*")

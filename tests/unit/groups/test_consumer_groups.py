@@ -191,10 +191,29 @@ def test_regular_expressions_follow_the_topics():
     assert ConsumerMember(world, "b", subscribed_topic_regex="(").beat().error_code == 128
 
 
+def test_new_regular_expression_gets_a_topic_that_another_member_reads():
+    world = world_of()
+    first = ConsumerMember(world, "a", "t")
+    settle(first)
+    second = ConsumerMember(world, "b", subscribed_topic_regex="t.*", subscribed_topic_names=None)
+    settle(first, second)
+    assert (len(first.owned), len(second.owned)) == (2, 2)
+
+
+def test_new_regular_expression_gets_its_topics_after_a_restart():
+    world = world_of()
+    member = ConsumerMember(world, "a", subscribed_topic_regex="t.*", subscribed_topic_names=None)
+    assert member.beat().assignment.topic_partitions == []
+    world.restart()
+    settle(member)
+    assert member.indexes() == [0, 1, 2, 3]
+
+
 def test_hostile_regular_expression_does_not_stop_the_broker():
     world = world_of()
     world.controller.make("a" * 200 + "!", 1)
     member = ConsumerMember(world, "a", subscribed_topic_regex="(a*)*(a*)*(a*)*b", subscribed_topic_names=None)
+    member.beat()
     assert member.beat().error_code == 0  # Python's `re` would need longer than the age of the universe
     assert member.owned == set()
 

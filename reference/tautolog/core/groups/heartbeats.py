@@ -155,16 +155,24 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
             raise Refused(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} uses the classic protocol.") from None
 
     def check_topics(self, group: ConsumerGroup, *, changed: bool) -> None:
-        """See `HeartbeatSteps.check_topics`. Also find the topics that match regular expressions."""
-        if changed or group.group_id not in self._checked:
-            wanted = {member.pattern for member in group.members.values()} - {""}
-            group.may_use = {pattern: may_use for pattern, may_use in group.may_use.items() if pattern in wanted}
-            # without the library, the group keeps the topics that another broker has found
-            for pattern in sorted(wanted | group.matches.keys()) if patterns.AVAILABLE else ():
-                matches = self._matching(group, pattern) if pattern in wanted else None
-                if matches != group.matches.get(pattern):
-                    group.set_matches(pattern, matches, self._runtime.now.wall_ms)
+        """See `HeartbeatSteps.check_topics`. Also find the topics that match regular expressions.
+
+        As in Kafka, a new expression gets its topics in a later heartbeat. So a member first gets the topics that it has named.
+        """
+        if not changed and group.group_id in self._checked:
+            return
+        wanted = {member.pattern for member in group.members.values()} - {""}
+        postponed = wanted - group.matches.keys() if changed else set()
+        group.may_use = {pattern: may_use for pattern, may_use in group.may_use.items() if pattern in wanted}
+        # without the library, the group keeps the topics that another broker has found
+        for pattern in sorted((wanted | group.matches.keys()) - postponed) if patterns.AVAILABLE else ():
+            matches = self._matching(group, pattern) if pattern in wanted else None
+            if matches != group.matches.get(pattern):
+                group.set_matches(pattern, matches, self._runtime.now.wall_ms)
+                changed = True  # the hash of the topics stays the same if other members read them already
         super().check_topics(group, changed=changed)
+        if postponed:
+            self._checked.discard(group.group_id)
 
     def _matching(self, group: ConsumerGroup, pattern: str) -> tuple[str, ...] | None:
         """Return the matching topics that the last member with this expression may see."""
