@@ -398,11 +398,12 @@ def groups_deleted(talk: Talk) -> None:
     ready(talk)
     group = talk.group()
     member, _ = stable(talk, group)
-    for version in range(3):
+    for version in range(4):
         talk.ask(DeleteGroupsRequest([group, talk.group("unknown")]), version)
     leave(talk, group, (member, None))
     talk.ask(DeleteGroupsRequest([group]), 2)
     describe(talk, group)
     talk.ask(DeleteGroupsRequest([group]), 2)
     talk.ask(DeleteGroupsRequest([""]), 2)
+    talk.ask(DeleteGroupsRequest([""]), 3)
     talk.ask(DeleteGroupsRequest([]), 2)
