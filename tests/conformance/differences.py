@@ -91,6 +91,11 @@ DIFFERENCES: list[Difference] = [
         "`share.auto.offset.reset=by_duration:…`, and all records are older: the group begins at the end. Kafka answers OFFSET_NOT_AVAILABLE "
         "until there is a newer record.",
     ),
+    Difference(
+        "group_features_switched_off",
+        "/14/answer/*/delivery_count",
+        "`share.version=0` releases the acquired records. Tautolog counts their delivery. Kafka forgets it.",
+    ),
 ]
 
 OTHERS: dict[str, list[Other]] = {

@@ -142,6 +142,7 @@ class Services(Runtime):
             self.groups.changed,
             self.transactions.changed,
             self.share_coordinator.changed,
+            self.share_fetches.changed,
             self.lifecycle.changed,
         ):
             self.metadata.subscribe(subscriber)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from conformance.conversations import consumer_groups
+from conformance.conversations import consumer_groups, share_groups, share_records
 from conformance.talk import Talk, conversation
+from tautolog.core.messages import describe_share_group_offsets as share_offsets
+from tautolog.core.messages.alter_share_group_offsets import AlterShareGroupOffsetsRequest
 from tautolog.core.messages.api_versions import ApiVersionsRequest
 from tautolog.core.messages.create_partitions import (
     CreatePartitionsAssignment,
@@ -18,9 +20,11 @@ from tautolog.core.messages.create_topics import (
     CreatableTopicConfig,
     CreateTopicsRequest,
 )
+from tautolog.core.messages.delete_share_group_offsets import DeleteShareGroupOffsetsRequest
 from tautolog.core.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.core.messages.streams_group_describe import StreamsGroupDescribeRequest
 from tautolog.core.messages.unregister_controller import UnregisterControllerRequest
 from tautolog.core.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
 
@@ -201,6 +205,44 @@ def feature_switched_off(talk: Talk) -> None:
         talk.until(levels, wanted.__eq__)
         body = consumer_groups.request(talk, group, consumer_groups.A, 1)
         talk.note("heartbeat", talk.quietly(body, 1).error_code)
+
+
+def set_levels(talk: Talk, levels: dict[str, int]) -> None:
+    """Switch features on or off, and wait until the broker uses the new levels."""
+
+    def current() -> dict[str, int]:
+        answer = talk.quietly(ApiVersionsRequest("talk", "1.0"), 4)
+        found = {feature.name: feature.max_version_level for feature in answer.finalized_features}
+        return {name: found.get(name, 0) for name in levels}
+
+    updates = [FeatureUpdateKey(name, level, False, 1 if level else 2) for name, level in levels.items()]
+    talk.ask(UpdateFeaturesRequest(30000, updates, False), 2)
+    talk.until(current, levels.__eq__)
+
+
+@conversation
+def group_features_switched_off(talk: Talk) -> None:
+    """Level 0 refuses the other requests of these groups, too. It also ends the share sessions."""
+    group = share_records.Group(talk, share_records.filled(talk, 1))
+    member, name = share_records.Member(group, "a"), group.name
+    member.fetch()
+    levels = {"group.version": 1, "share.version": 2, "streams.version": 1}
+    set_levels(talk, dict.fromkeys(levels, 0))
+    try:
+        member.fetch(epoch=1, max_wait_ms=0)
+        member.answer((0, 0, [share_records.ACCEPT]), epoch=1)
+        share_records.Member(group, "b").fetch(max_wait_ms=0)
+        share_groups.describe(talk, name, "")
+        consumer_groups.describe(talk, name)
+        talk.ask(StreamsGroupDescribeRequest([name], False), 0)
+        wanted = share_offsets.DescribeShareGroupOffsetsRequestGroup(name, None)
+        talk.ask(share_offsets.DescribeShareGroupOffsetsRequest([wanted]), 1)
+        talk.ask(AlterShareGroupOffsetsRequest(name, []), 0)
+        talk.ask(DeleteShareGroupOffsetsRequest(name, []), 0)
+    finally:
+        set_levels(talk, levels)
+    member.fetch(epoch=1, max_wait_ms=0)
+    share_records.Member(group, "c").fetch()
 
 
 @conversation

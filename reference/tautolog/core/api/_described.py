@@ -9,6 +9,7 @@ from tautolog.core.api.describe_groups import ALL_OPERATIONS
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.messages._base import Message
+from tautolog.core.metadata import features
 from tautolog.core.node import Request
 from tautolog.core.services import Services
 
@@ -22,9 +23,15 @@ def answer_groups(
     described: Callable[..., Any],
     response: Callable[..., Message],
     details: Callable[[G], dict[str, Any]],
+    *,
+    feature: str,
 ) -> None:
     """Describe each group, or answer with an error for it. `details` returns the assignor and the members of a group."""
     body: Any = request.body
+    if features.switched_off(broker.image, feature):
+        refused = [described(ErrorCode.UNSUPPORTED_VERSION, group_id=group_id) for group_id in body.group_ids]
+        broker.reply(request.token, response(groups=refused))
+        return
     groups = []
     for group_id in body.group_ids:
         error = broker.groups.journal.check(group_id) if group_id else ErrorCode.INVALID_GROUP_ID

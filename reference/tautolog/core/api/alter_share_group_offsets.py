@@ -17,6 +17,7 @@ from tautolog.core.messages.alter_share_group_offsets import (
     AlterShareGroupOffsetsResponsePartition,
     AlterShareGroupOffsetsResponseTopic,
 )
+from tautolog.core.metadata import features
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
@@ -27,6 +28,9 @@ VERSIONS = (0, 0)
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Answer when the share coordinators have stored the offsets."""
     body = cast("AlterShareGroupOffsetsRequest", request.body)
+    if text := features.switched_off(broker.image, "share.version"):
+        broker.reply(request.token, AlterShareGroupOffsetsResponse(0, ErrorCode.UNSUPPORTED_VERSION, text))
+        return
     responses = []
     starts: dict[Place, int] = {}
     results: dict[Place, AlterShareGroupOffsetsResponsePartition] = {}

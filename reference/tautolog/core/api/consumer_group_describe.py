@@ -36,7 +36,13 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         return {"assignor_name": broker.groups.heartbeats.assignor(group), "members": members}
 
     answer_groups(
-        broker, request, broker.groups.groups.consumer, DescribedGroup, ConsumerGroupDescribeResponse, details
+        broker,
+        request,
+        broker.groups.groups.consumer,
+        DescribedGroup,
+        ConsumerGroupDescribeResponse,
+        details,
+        feature="group.version",
     )
 
 

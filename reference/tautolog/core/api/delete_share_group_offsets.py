@@ -14,6 +14,7 @@ from tautolog.core.messages.delete_share_group_offsets import (
     DeleteShareGroupOffsetsResponse,
     DeleteShareGroupOffsetsResponseTopic,
 )
+from tautolog.core.metadata import features
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
@@ -24,6 +25,9 @@ VERSIONS = (0, 0)
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Answer when the share coordinators have deleted the offsets."""
     body = cast("DeleteShareGroupOffsetsRequest", request.body)
+    if text := features.switched_off(broker.image, "share.version"):
+        broker.reply(request.token, DeleteShareGroupOffsetsResponse(0, ErrorCode.UNSUPPORTED_VERSION, text))
+        return
     group = broker.groups.share_offsets.find_empty(body.group_id)
     if not isinstance(group, ShareGroup):
         text = "The offsets of this group cannot be deleted. It must be a share group without members."

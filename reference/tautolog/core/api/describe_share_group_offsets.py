@@ -21,6 +21,7 @@ from tautolog.core.messages.describe_share_group_offsets import (
     DescribeShareGroupOffsetsResponsePartition,
     DescribeShareGroupOffsetsResponseTopic,
 )
+from tautolog.core.metadata import features
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
@@ -47,6 +48,8 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         broker.reply(request.token, DescribeShareGroupOffsetsResponse())
     for number, group in enumerate(body.groups):
         error = broker.groups.journal.check(group.group_id) if group.group_id else ErrorCode.INVALID_GROUP_ID
+        if features.switched_off(broker.image, "share.version"):
+            error = ErrorCode.UNSUPPORTED_VERSION
         if error:
             answers[number].error_code = error
             finish(number)

@@ -31,7 +31,15 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         members = [_member(broker, group, member_id) for member_id in group.members]
         return {"assignor_name": "simple", "members": members}
 
-    answer_groups(broker, request, broker.groups.groups.share, DescribedGroup, ShareGroupDescribeResponse, details)
+    answer_groups(
+        broker,
+        request,
+        broker.groups.groups.share,
+        DescribedGroup,
+        ShareGroupDescribeResponse,
+        details,
+        feature="share.version",
+    )
 
 
 def _member(broker: Services, group: ShareGroup, member_id: str) -> Member:

@@ -54,7 +54,15 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
             found["topology_description_status"] = _NOT_STORED if group.description is None else _AVAILABLE
         return found
 
-    answer_groups(broker, request, broker.groups.groups.streams, DescribedGroup, StreamsGroupDescribeResponse, details)
+    answer_groups(
+        broker,
+        request,
+        broker.groups.groups.streams,
+        DescribedGroup,
+        StreamsGroupDescribeResponse,
+        details,
+        feature="streams.version",
+    )
 
 
 def _subtopology(group: StreamsGroup, part: sent.Subtopology) -> Subtopology:

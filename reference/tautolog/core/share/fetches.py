@@ -19,7 +19,8 @@ from tautolog.core.messages import share_acknowledge as acknowledging
 from tautolog.core.messages import share_fetch as fetching
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.fetch import AbortedTransaction, FetchPartition, PartitionData
-from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.metadata import features
+from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import MayUse, Peer, Request, Token
 from tautolog.core.partition.waiting import WaitingFetches
 from tautolog.core.quotas import CONSUMED, Quotas
@@ -77,6 +78,12 @@ class ShareFetches:
         for session in self._sessions.of_connection(connection):
             self._end(session)
 
+    def changed(self, changes: Changes) -> None:  # noqa: ARG002  # every subscriber is called alike
+        """Called after each change of the metadata. All sessions end when share groups are switched off."""
+        if features.switched_off(self._metadata.image, "share.version"):
+            for session in self._sessions.end_all():  # first all of them: no waiting fetch may get released records
+                self._end(session)
+
     def _end(self, session: ShareSession) -> None:
         self._sessions.end(session)
         last = not self._sessions.has_group(session.group_id)
@@ -116,6 +123,8 @@ class ShareFetches:
         self, body: fetching.ShareFetchRequest | acknowledging.ShareAcknowledgeRequest, connection: int
     ) -> ShareSession | ErrorCode:
         """Return the session of a request. A fetch with `connection` can start one."""
+        if features.switched_off(self._metadata.image, "share.version"):
+            return ErrorCode.UNSUPPORTED_VERSION
         if not body.group_id or not body.member_id:
             return ErrorCode.INVALID_REQUEST
         if body.share_session_epoch != INITIAL_EPOCH:

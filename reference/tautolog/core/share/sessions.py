@@ -62,6 +62,13 @@ class ShareSessions:
         if self._sessions.get((session.group_id, session.member_id)) is session:
             del self._sessions[session.group_id, session.member_id]
 
+    def end_all(self) -> list[ShareSession]:
+        """Remove all sessions, and return them."""
+        sessions = list(self._sessions.values())
+        for session in sessions:
+            self.end(session)
+        return sessions
+
     def of_connection(self, connection: int) -> list[ShareSession]:
         """Return the sessions that were started on a connection."""
         return [session for session in self._sessions.values() if session.connection == connection]
