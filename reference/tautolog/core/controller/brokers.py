@@ -213,11 +213,11 @@ class Brokers:
         return not any(broker.active for broker in self._controller.image.brokers.values() if broker.node_id != node_id)
 
     def unregister(self, node_id: int) -> ErrorCode:
-        """Remove a broker from the cluster."""
+        """Remove a broker from the cluster. It is no longer an eligible leader, because it may come back with an empty disk."""
         broker = self._controller.image.brokers.get(node_id)
         if broker is None:
             return ErrorCode.BROKER_ID_NOT_REGISTERED
-        refusal = self._write([], self._moved_away(node_id)) or self._write(
+        refusal = self._write([], self._moved_away(node_id, lost=[node_id])) or self._write(
             [UnregisterBrokerRecord(node_id, broker.epoch)], []
         )
         if not refusal:

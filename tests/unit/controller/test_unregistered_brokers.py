@@ -1,0 +1,16 @@
+"""A broker that was removed from the cluster can come back with the same id and an empty disk."""
+
+from support.cluster_world import ClusterWorld
+from tautolog.core.messages.unregister_broker import UnregisterBrokerRequest
+
+
+def test_unregistered_broker_is_not_an_eligible_leader():
+    world = ClusterWorld(1, min_insync_replicas=3).start()
+    world.create("orders")
+    controller = world.controller()
+    gone = controller.node_id % 3 + 1
+    state = controller.broker.image.partition("orders", 0)
+    world.processes[gone].kill()
+    assert world.run(1000, lambda: state.elr == [gone])
+    assert not world.ask(controller.node_id, 64, 0, UnregisterBrokerRequest(gone)).error_code
+    assert state.elr == []
