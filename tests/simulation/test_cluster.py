@@ -12,6 +12,19 @@ def test_some_seeds_of_a_cluster_hold():
     assert failures(PROFILES["cluster"], range(2)) == []
 
 
+@pytest.mark.parametrize(
+    ("profile", "seed"),
+    [
+        pytest.param("consumer-groups", 24, id="ignored answer to a heartbeat had an assignment"),
+        pytest.param("consumer-groups", 569, id="first attempt of a commit arrives late"),
+        pytest.param("share-groups", 1513, id="clocks differ by an hour"),
+        pytest.param("small-cluster", 452, id="controller loses a record that others have fetched"),
+    ],
+)
+def test_rare_run_raises_no_false_alarm(profile, seed):
+    assert failures(PROFILES[profile], [seed]) == []
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize("first", range(0, 2000, 50))
 def test_two_thousand_seeds_of_a_cluster_hold(first):

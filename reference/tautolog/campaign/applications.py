@@ -418,6 +418,10 @@ class MemberApplication(ReadingApplication):
             value = {key_of(*place): offset for place, offset in event.offsets.items()}
             extra = self._group_of(event)
             self.shared.recorder.complete(process, event.outcome, "commit", value, **extra)
+            if event.outcome == "ok" and event.unanswered:  # the first attempt is a commit with an unknown result
+                process = self.shared.recorder.new_process(self.owner)
+                self.shared.recorder.invoke(process, "commit", value, **extra)
+                self.shared.recorder.complete(process, "info", "commit", value, **extra)
         if event.ticket == self._awaited:
             self._awaited = 0
             if event.outcome == "info":

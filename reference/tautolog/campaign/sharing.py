@@ -29,6 +29,7 @@ def broker_settings(stream: Stream, brokers: int) -> dict[str, str]:
     return {
         LIMIT: str(stream.pick([2, 3, 5])),
         "errors.deadletterqueue.auto.create.topics.enable": "true",
+        "log.message.timestamp.after.max.ms": str(2**63 - 1),  # else dead letters wait for ever if two clocks differ
         "group.share.min.record.lock.duration.ms": str(LOCK_MS),
         "group.share.record.lock.duration.ms": str(LOCK_MS),
         "group.share.min.session.timeout.ms": "4000",

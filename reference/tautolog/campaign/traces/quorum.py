@@ -180,11 +180,12 @@ class QuorumTrace:
                 if [*known.log, *kept] != saved:
                     kept = ()
                 known.log += kept
-                self._changes[place] = attrs.evolve(change, epochs=kept)
                 lost = change.offset + len(kept)
                 others = (other.log for other in self._voters.values() if other is not known)
                 if change.action == "append" and any(log[lost : lost + 1] == [change.epoch] for log in others):
-                    self._ended = True
+                    self._ended = True  # the trace keeps the records that were fetched
+                    return
+                self._changes[place] = attrs.evolve(change, epochs=kept)
 
     # writing
 

@@ -74,6 +74,8 @@ class Committed(NamedTuple):
     error: int
     offsets: dict[TopicPartition, int]
     generation: int
+    unanswered: bool = False
+    """Whether an attempt got no answer. It can still arrive, and replace a later commit: commits have no sequence numbers."""
 
 
 class Trouble(NamedTuple):
@@ -484,7 +486,7 @@ class Consumer(ClusterClient):
 
     def _end_commit(self, outcome: str, error: int) -> None:
         commit = self._commits.popleft()
-        self._events.append(Committed(commit.ticket, outcome, error, commit.offsets, commit.generation))
+        self._events.append(Committed(commit.ticket, outcome, error, commit.offsets, commit.generation, commit.maybe))
 
 
 RETRIABLE_COMMIT: Final = (

@@ -33,6 +33,7 @@ class ConsumerMembership(Membership):
     _owned: tuple[TopicPartition, ...] = ()
     _complete = True
     """Whether the next heartbeat must contain all fields, because the broker may not know them."""
+    _unanswered = False
 
     @property
     def cooperative(self) -> bool:
@@ -82,7 +83,9 @@ class ConsumerMembership(Membership):
     # heartbeats
 
     def _send(self) -> None:
-        """Send a heartbeat now. Answers to earlier ones are ignored."""
+        """Send a heartbeat now. Answers to earlier ones are ignored, so this one asks again for their assignment."""
+        self._complete |= self._unanswered
+        self._unanswered = True
         self._epoch += 1
         epoch = self._epoch
         if self._heartbeat_timer is not None:
@@ -124,6 +127,7 @@ class ConsumerMembership(Membership):
     def _answered(self, epoch: int, outcome: Any) -> None:
         if epoch != self._epoch:
             return
+        self._unanswered = False
         if isinstance(outcome, Failure):
             self._complete = True  # the broker may have changed the assignment
             self.coordinator_lost()
