@@ -81,6 +81,23 @@ def test_reassignment_cannot_be_cancelled_if_only_new_replicas_are_in_sync():
     assert state(world).leader == new
 
 
+@pytest.mark.parametrize("adds", [False, True])
+def test_smaller_replication_factor_waits_for_all_replicas_that_stay(adds):
+    world = ClusterWorld(1, brokers=5).start()
+    world.create("orders", factor=3)
+    leader, _, dead = state(world).replicas
+    new = next(node for node in world.processes if node not in state(world).replicas)
+    world.processes[dead].kill()
+    assert world.run(6000, lambda: dead not in state(world).isr)
+    target = [new if adds else leader, dead]
+    assert reassign(world, leader, target).error_code == 0
+    world.run(2000)
+    world.produce(state(world).leader, "orders", 0, b"needs two replicas")
+    assert world.run(1000, lambda: world.acknowledged.get(("orders", 0)))
+    world.processes[dead].start()
+    assert world.run(8000, lambda: state(world).replicas == target)
+
+
 def test_leader_knows_its_replicas_after_a_reassignment():
     for seed in range(6):  # the answer to the leader's proposal comes before the metadata, or after it
         world = ClusterWorld(seed, brokers=4).start()

@@ -4,7 +4,8 @@ The leader of a partition proposes a new set of in-sync replicas with AlterParti
 from the current leader, and only if it is based on the current state of the partition (`partition_epoch`). Each new
 member must be alive, and must not have restarted since it caught up (KIP-841, KIP-903).
 
-A reassignment first adds the new replicas. When all of them are in sync, it removes the old ones.
+A reassignment first adds the new replicas. When all of them are in sync, it removes the old ones. If the replication factor
+becomes smaller, it also waits for the replicas that stay.
 """
 
 from __future__ import annotations
@@ -37,6 +38,11 @@ NOT_AVAILABLE: Final = Refusal(
     ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, "The preferred leader is not in sync, or its broker is down."
 )
 NONE_ELIGIBLE: Final = Refusal(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, "No replica that may lead is available.")
+
+
+def _moved(target: Sequence[int], adding: Sequence[int], removing: Sequence[int], isr: Sequence[int]) -> bool:
+    """Whether a reassignment can end. Its end must not leave fewer replicas in sync than necessary."""
+    return set(target if len(adding) < len(removing) else adding) <= set(isr)
 
 
 class Partitions:
@@ -142,12 +148,8 @@ class Partitions:
 
     def _accept(self, topic: Topic, index: int, partition: Partition, isr: list[int], *, recovering: bool) -> ErrorCode:
         rules = self._brokers.rules(topic)
-        adding, replicas = partition.adding, partition.replicas
-        done = (bool(adding) or bool(partition.removing)) and all(node in isr for node in adding)
-        if done:
-            replicas = [node for node in replicas if node not in partition.removing]
-            done = any(node in isr for node in replicas)
-        if done:
+        replicas = [node for node in partition.replicas if node not in partition.removing]
+        if _moved(replicas, partition.adding, partition.removing, isr):
             outcome = elections.elect(partition, rules, isr=isr, replicas=replicas)
             none: list[int] | None = []
         else:
@@ -208,7 +210,7 @@ class Partitions:
             return Refusal(ErrorCode.INVALID_REPLICATION_FACTOR, text)
         adding = [node for node in target if node not in original]
         removing = [node for node in original if node not in target]
-        if not adding and any(node in partition.isr for node in target):
+        if _moved(target, adding, removing, partition.isr):
             return self._replace(topic, index, partition, list(target), [], [])
         return self._replace(topic, index, partition, [*target, *removing], adding, removing)
 
