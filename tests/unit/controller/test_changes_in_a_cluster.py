@@ -109,6 +109,7 @@ def test_leader_knows_its_replicas_after_a_reassignment():
         world.run(1000)
         partition = world.processes[leader].broker.replicas.get("orders", 0)
         assert (partition.replicas, partition.in_sync.replicas) == (target, target)
+        assert (partition.leader, partition.leader_epoch) == (leader, 1)  # fences the fetches of the removed replica
 
 
 def leave(process):

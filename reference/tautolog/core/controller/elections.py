@@ -98,15 +98,16 @@ def change_record(
     partition: Partition,
     outcome: Outcome,
     *,
-    new_epoch: bool = False,
     replicas: list[int] | None = None,
     adding: list[int] | None = None,
     removing: list[int] | None = None,
 ) -> PartitionChangeRecord | None:
     """Return the record for this change, or None if nothing changes.
 
-    With `new_epoch`, a new leader epoch starts even if the leader stays.
+    The removal of a replica starts a new leader epoch, even if the leader stays. The broker of this replica deletes its log. If it
+    is added again, a late fetch from before the deletion must not bring it into the in-sync replicas.
     """
+    new_epoch = replicas is not None and not set(partition.replicas) <= set(replicas)
     if outcome.leader != NO_LEADER:
         last_known = []
     elif not outcome.isr and partition.leader != NO_LEADER:

@@ -228,14 +228,7 @@ class Partitions:
             text = f"None of the replicas {replicas} of {topic.name}-{index} has all records: that would be an unclean election."
             return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, text)
         change = elections.change_record(
-            topic.topic_id,
-            index,
-            partition,
-            outcome,
-            new_epoch=any(node not in replicas for node in partition.replicas),
-            replicas=replicas,
-            adding=adding,
-            removing=removing,
+            topic.topic_id, index, partition, outcome, replicas=replicas, adding=adding, removing=removing
         )
         return None if change is None else self._write(change)
 
