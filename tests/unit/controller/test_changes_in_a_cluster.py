@@ -21,6 +21,7 @@ from tautolog.core.messages.vote import VoteRequest, VoteRequestPartitionData, V
 from tautolog.core.metadata.records import FeatureLevelRecord
 from tautolog.core.node import CONTROLLERS, Left, Peer, Request
 from tautolog.core.ports import StorageError
+from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.member import TOPIC as METADATA
 
 TOPIC = 2
@@ -236,3 +237,29 @@ def test_broker_that_dies_before_its_first_heartbeat_to_a_new_controller_is_fenc
     dead = next(process for process in world.processes.values() if process.up and process is not new)
     dead.kill()
     assert world.run(1000, lambda: new.broker.image.brokers[dead.node_id].fenced)
+
+
+def test_controller_can_change_while_a_follower_syncs_a_snapshot():
+    """The first fetch for the next controller has an offset of the old log. The answer asks for a truncation of that log."""
+    world = ClusterWorld(1, brokers=5).start()
+    slow = world.controller()
+    others = [process for process in world.processes.values() if process is not slow]
+    world.cut = {(slow.node_id, one.node_id) for one in others} | {(one.node_id, slow.node_id) for one in others}
+    slow.step(lambda _: slow.broker.controller.write([FeatureLevelRecord("kraft.version", 1)]))
+    world.run(10_000)
+    second = world.controller()
+    metadata = second.broker.metadata
+    second.step(lambda _: second.broker.quorum.log.write_snapshot(metadata.snapshot(), metadata.end_offset))
+    world.run(100)
+    world.cut.clear()
+    assert world.run(10_000, lambda: snapshots.stored(slow.disk))
+    release, held = slow.release, []
+    slow.release = lambda effect, waits: held.append(effect) if waits else release(effect, waits)
+    second.kill()
+    assert world.run(5000, lambda: slow.broker.quorum.leader_id not in {-1, second.node_id})
+    world.run(10)
+    slow.release = release
+    for effect in held:
+        release(effect, waits=True)
+    world.run(5000)
+    assert slow.broker.metadata.end_offset == world.controller().broker.metadata.end_offset

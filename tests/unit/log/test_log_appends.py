@@ -181,6 +181,18 @@ def test_abandoned_log_uses_no_files():
     assert tried.disk.digest() == before
 
 
+def test_abandoned_log_does_not_finish_a_truncation():
+    tried = TryLog()
+    tried.fill(5)
+    tried.log.high_watermark = 5
+    tried.close()
+    tried.log.truncate(2)  # below the recovery point, so it waits for a sync
+    tried.log.abandon()
+    before = tried.disk.digest()
+    tried.settle()
+    assert tried.disk.digest() == before
+
+
 def test_append_stores_leader_epochs():
     tried = TryLog()
     for epoch in (0, 0, 2, 2, 5):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.cluster_world import WALL_MS, ClusterWorld
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.alter_partition import (
@@ -80,7 +82,8 @@ def test_truncation_on_a_follower_does_not_delay_the_new_leader():
     assert world.run(60, lambda: world.acknowledged)
 
 
-def test_new_replica_copies_a_log_that_starts_inside_a_batch():
+def move_log_that_starts_inside_a_batch():
+    """Return the world, the leader, and the broker that will get a replica."""
     world = ClusterWorld(1, brokers=4).start()
     world.create("orders", factor=3)
     leader = world.leader("orders", 0)
@@ -92,11 +95,31 @@ def test_new_replica_copies_a_log_that_starts_inside_a_batch():
     old = world.processes[leader].broker.image.partition("orders", 0).replicas
     new = next(node for node in world.processes if node not in old)
     target = ReassignableTopic("orders", [ReassignablePartition(0, [leader, new])])
-    world.ask(leader, 45, 1, AlterPartitionReassignmentsRequest(topics=[target]))
+    world.send(leader, 45, 1, AlterPartitionReassignmentsRequest(topics=[target]), lambda _: None)
+    return world, leader, new
+
+
+@pytest.mark.parametrize("write_errors", [0, 1])
+def test_new_replica_copies_a_log_that_starts_inside_a_batch(write_errors):
+    world, leader, new = move_log_that_starts_inside_a_batch()
+    if write_errors:
+        world.processes[new].disk.fail("replace", "orders*", times=write_errors, full=True)
     world.run(3000)
     assert sorted(world.processes[leader].broker.image.partition("orders", 0).isr) == sorted([leader, new])
     log = world.processes[new].broker.replicas.get("orders", 0).log
     assert (log.start_offset, log.end_offset) == (5, 10)
+
+
+def test_replica_can_be_deleted_while_its_log_restarts():
+    world, _, new = move_log_that_starts_inside_a_batch()
+    replicas = world.processes[new].broker.replicas
+    assert world.run(1000, lambda: replicas.get("orders", 0))
+    log = replicas.get("orders", 0).log
+    assert world.run(1000, lambda: log.start_offset == 5)
+    assert world.run(1000, lambda: log.start_offset == 0)
+    world.processes[new].step(lambda _: replicas._delete("orders", 0))
+    world.run(1000)
+    assert world.processes[new].disk.list(log.folder) == []
 
 
 def test_deleted_topics_cause_no_more_fetches():

@@ -380,7 +380,8 @@ class Log:
         before = self.end_offset, self.epochs.latest
 
         def cut() -> None:
-            if (self.end_offset, self.epochs.latest) == before:  # else this broker is a leader now, and keeps its log
+            # In the meantime, the log may have been abandoned. Or this broker is a leader now, and keeps its log.
+            if self._segments and (self.end_offset, self.epochs.latest) == before:
                 try:
                     self._cut(offset)
                 except StorageError as error:

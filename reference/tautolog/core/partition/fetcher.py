@@ -183,10 +183,10 @@ class Fetcher:
     def _take(self, partition: Partition, data: PartitionData) -> None:
         """Handle the answer for one partition."""
         key = partition.topic_id, partition.index
-        if data.error_code:
-            self._refused(partition, ErrorCode(data.error_code), data)
-            return
         try:
+            if data.error_code:
+                self._refused(partition, ErrorCode(data.error_code), data)
+                return
             if data.diverging_epoch.epoch >= 0:
                 _, own_end = partition.log.end_offset_for_epoch(data.diverging_epoch.epoch)
                 if Protection.KIP_279_EPOCH_LOOKUP in self._runtime.without:
@@ -226,7 +226,7 @@ class Fetcher:
             return False
 
         def take() -> None:
-            if partition.leader_epoch == leader_epoch and log.end_offset == base_offset:
+            if self._copies(partition, leader_epoch) and log.end_offset == base_offset:
                 self._take(partition, data)
                 self._start()
 
@@ -249,7 +249,11 @@ class Fetcher:
         self._runtime.after(delay_ms, partial(self._again, partition, partition.leader_epoch))
 
     def _again(self, partition: Partition, leader_epoch: int) -> None:
-        key = partition.topic_id, partition.index
-        if self._partitions.get(key) is partition and partition.leader_epoch == leader_epoch:
-            self._changed[key] = None
+        if self._copies(partition, leader_epoch):
+            self._changed[partition.topic_id, partition.index] = None
             self._start()
+
+    def _copies(self, partition: Partition, leader_epoch: int) -> bool:
+        """Whether this broker still has the partition, and still follows in this leader epoch."""
+        key = partition.topic_id, partition.index
+        return self._partitions.get(key) is partition and partition.leader_epoch == leader_epoch

@@ -133,12 +133,12 @@ class Follower:
             CHANNEL,
             *FETCH,
             body,
-            partial(self._fetched, node_id),
+            partial(self._fetched, node_id, (log.end_offset, log.last_epoch)),
             timeout_ms=member.timing.request_timeout_ms + wait_ms,
             after=Durable.NOTHING if Protection.QUORUM_FLUSH_BEFORE_FETCH in member.without else Durable.METADATA,
         )
 
-    def _fetched(self, node_id: int, outcome: Outcome) -> None:
+    def _fetched(self, node_id: int, position: tuple[int, int], outcome: Outcome) -> None:
         if self._left:
             return
         if isinstance(outcome, Failure):
@@ -158,7 +158,9 @@ class Follower:
         self._member.learn_epoch(data.current_leader.leader_epoch, data.current_leader.leader_id, node_id)
         if self._over():  # `learn_epoch` may have ended this term
             return
-        if data.error_code or node_id != self.leader_id:
+        log = self._member.log
+        replaced = position != (log.end_offset, log.last_epoch)  # by a snapshot that an earlier term has fetched
+        if data.error_code or node_id != self.leader_id or replaced:
             self._runtime.after(self._member.timing.retry_backoff_ms, self._next(node_id))
             return
         self._expect()
