@@ -358,6 +358,8 @@ class TransactionalProducer(Producer):
 
     def _question_answered(self, question: _Question, outcome: Outcome) -> None:
         error = -1 if isinstance(outcome, Failure) else _error(outcome)
+        if error == ErrorCode.NOT_COORDINATOR:  # it may have written the decision before it lost its role
+            question.perhaps_done = True
         if isinstance(outcome, Failure):
             question.perhaps_done = question.perhaps_done or outcome.sent
             self._perhaps_late = self._perhaps_late or outcome.sent
