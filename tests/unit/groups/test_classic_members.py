@@ -17,10 +17,10 @@ def world_of(**settings):
     return GroupWorld(at_once | settings, topics=(("t", 4), ("u", 1))).ready()
 
 
-def join(world, member_id="", topic="t"):
+def join(world, member_id="", topic="t", instance_id=None):
     protocols = [JoinGroupRequestProtocol("range", subscription(topic))]
-    body = JoinGroupRequest("g", 45_000, 60_000, member_id, None, "consumer", protocols)
-    return world.ask("join_group", 3 if member_id == "" else 9, body)
+    body = JoinGroupRequest("g", 45_000, 60_000, member_id, instance_id, "consumer", protocols)
+    return world.ask("join_group", 9 if member_id or instance_id else 3, body)
 
 
 def test_too_long_member_id_is_refused():
@@ -69,3 +69,31 @@ def test_full_consumer_group_takes_no_classic_member():
     world = world_of(**{"group.consumer.max.size": "1"})
     settle(ConsumerMember(world, "a", "t"))
     assert join(world).error_code == ErrorCode.GROUP_MAX_SIZE_REACHED
+
+
+def test_static_member_restarts_with_the_new_protocol_and_converts_its_group():
+    world = world_of()
+    join(world, instance_id="one")
+    list(world.wait(1000))
+    member = ConsumerMember(world, "a", "t", instance_id="one")
+    assert member.beat().error_code == 0
+    assert (list(world.groups.groups["g"].members), member.indexes()) == (["a"], [0, 1, 2, 3])
+
+
+def test_member_without_topics_converts_a_group_before_its_first_generation():
+    world = world_of()
+    join(world, topic="missing")
+    answer = ConsumerMember(world, "a").beat()
+    assert (answer.error_code, answer.member_epoch) == (0, 1)
+
+
+def test_next_coordinator_repeats_the_rebalance_of_a_group_that_has_become_classic():
+    world = world_of()
+    first = ConsumerMember(world, "a", "t")
+    settle(first)
+    joined = join(world)
+    first.request(-1)  # nobody has its partitions now
+    world.restart()
+    beat = HeartbeatRequest("g", joined.generation_id, joined.member_id)
+    assert world.ask("heartbeat", 4, beat).error_code == ErrorCode.REBALANCE_IN_PROGRESS
+    assert join(world, joined.member_id).leader == joined.member_id

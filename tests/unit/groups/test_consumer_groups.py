@@ -379,3 +379,23 @@ def test_group_of_a_broker_with_other_settings_is_kept():
     assert member.indexes() == [0, 1, 2, 3]
     assert described(world).assignor_name == "uniform"
     assert patterns.matching("(", ["t"]) == ()
+
+
+def test_member_that_does_not_revoke_is_removed_when_the_log_can_be_written_again():
+    world = world_of()
+    first, second = ConsumerMember(world, "a", "t", rebalance_timeout_ms=10_000), ConsumerMember(world, "b", "t")
+    settle(first, second, rounds=1)
+    for step in range(20):
+        first.request(first.epoch)
+        world.disk_full = step == 1
+        pass_time(world, 5000, second)
+    assert second.indexes() == [0, 1, 2, 3]
+
+
+def test_deleted_group_leaves_nothing_in_memory():
+    world = world_of()
+    member = ConsumerMember(world, "a", "t")
+    member.beat()
+    member.request(-1)
+    world.ask("delete_groups", 2, DeleteGroupsRequest(["g"]))
+    assert not world.groups.heartbeats._checked

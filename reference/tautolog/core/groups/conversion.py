@@ -67,7 +67,7 @@ def upgraded(
         new.set_target(member.member_id, frozenset(given))
         current = Assignment(old.generation, old.generation, assigned=dict.fromkeys(given, old.generation))
         new.set_assignment(member.member_id, current)
-    new.set_epoch(old.generation, 0)
+    new.set_epoch(max(old.generation, 1), 0)  # 0 is the epoch of a member that joins
     new.set_assignment_epoch(old.generation, 0)
     return new
 
@@ -101,6 +101,7 @@ def downgraded(group: ConsumerGroup, image: Image, wall_ms: int) -> ClassicGroup
             CONSUMER,
         )
     new.generation = group.epoch
+    new.leader_id = None  # this tells the next coordinator that the group needs a rebalance
     new.protocol_name = new.select_protocol()
     new.state = GroupState.STABLE
     new.learn_subscription()

@@ -140,7 +140,7 @@ class GroupCoordinator:
             elif isinstance(group, ClassicGroup):
                 for member in group.members.values():
                     self.rebalances.expect(group, member, member.session_timeout_ms)
-                if len(group.members) > largest:
+                if len(group.members) > largest or (group.members and group.leader_id is None):
                     self.rebalances.prepare(group)
 
     def _decode(

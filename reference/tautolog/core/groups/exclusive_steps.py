@@ -129,8 +129,9 @@ class ExclusiveSteps(HeartbeatSteps[G]):
         """Remove the member if it has not revoked its partitions within its rebalance timeout."""
 
         def overdue() -> None:
-            if self._groups.get(group.group_id) is group and group.assignments.get(member_id) is current:
-                self._expired(group.group_id, member_id)
+            waits = self._groups.get(group.group_id) is group and group.assignments.get(member_id) is current
+            if waits and self.remove(group, member_id):  # the log cannot be written now
+                self._runtime.after(self._setting(group.group_id, self.configs.heartbeat_interval), overdue)
 
         self._runtime.after(group.members[member_id].rebalance_timeout_ms, overdue)
 
@@ -147,7 +148,7 @@ class ExclusiveSteps(HeartbeatSteps[G]):
         super()._write(group)
         if before is not None:
             self._rebalances.close(before, ErrorCode.REBALANCE_IN_PROGRESS)
-            for member_id in before.members:
+            for member_id in group.members:
                 self.expect(group, member_id)
 
 

@@ -170,6 +170,7 @@ class HeartbeatSteps(ABC, Generic[G]):
 
     def unloaded(self, group: G) -> None:
         """Another broker coordinates the group now, or it was deleted."""
+        self._checked.discard(group.group_id)
         for member_id in group.members:
             self._forget(group.group_id, member_id)
 

@@ -52,6 +52,7 @@ class Rebalances:
 
     def prepare(self, group: ClassicGroup) -> None:
         """Start a rebalance: all members must join again."""
+        group.leader_id = group.leader_id or next(iter(group.members), None)  # a converted group has none yet
         if group.state is GroupState.COMPLETING_REBALANCE:
             for member in group.members.values():
                 member.assignment = b""

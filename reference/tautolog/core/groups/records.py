@@ -168,7 +168,7 @@ def read_group(group_id: str, raw: Buffer) -> ClassicGroup:
     group.protocol_type = protocol_type or None
     if group.members:
         group.state = GroupState.STABLE
-        group.leader_id = leader_id if leader_id in group.members else group.leader_id
+        group.leader_id = leader_id if leader_id is None or leader_id in group.members else group.leader_id
     group.state_since_ms = None if since_ms < 0 else since_ms
     group.learn_subscription()
     return group
