@@ -101,7 +101,7 @@ class Replay:
         applied: list[Pair] = []
         for offset, raw, value in valid:
             key = b"" if raw is None else bytes(raw)
-            if raw is None or offset < self._offsets.get(key, -1):
+            if raw is None or self.replaced(offset, key):
                 continue
             self._offsets[key] = offset
             applied.append((raw, value))
@@ -110,6 +110,10 @@ class Replay:
             else:
                 self.latest.pop(key, None)
         return applied
+
+    def replaced(self, offset: int, key: Buffer | None) -> bool:
+        """Whether a valid record with this key comes after this offset."""
+        return offset < self._offsets.get(bytes(key or b""), -1)
 
 
 Load: TypeAlias = Callable[[int, Replay], None]

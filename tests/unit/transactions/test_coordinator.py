@@ -280,19 +280,48 @@ def committed_offset(world):
     return answer.groups[0].topics[0].partitions[0].committed_offset
 
 
-def test_last_commit_in_the_log_is_valid_whatever_the_order_of_the_markers(world):
+def commit_in_transaction(world, offset):
     world.controller.ensure(OFFSETS_TOPIC)
     init(world)
-    part = TxnOffsetCommitRequestPartition(0, 100)
-    topics = [TxnOffsetCommitRequestTopic("orders", partitions=[part])]
-    answer = world.ask(TxnOffsetCommitRequest(NAME, "g", 0, 0, topics=topics), 5)
-    assert answer.topics[0].partitions[0].error_code == 0
-    plain = [OffsetCommitRequestTopic("orders", partitions=[OffsetCommitRequestPartition(0, 200)])]
-    assert world.ask(OffsetCommitRequest("g", topics=plain), 8).topics[0].partitions[0].error_code == 0
+    topics = [TxnOffsetCommitRequestTopic("orders", partitions=[TxnOffsetCommitRequestPartition(0, offset)])]
+    assert world.ask(TxnOffsetCommitRequest(NAME, "g", 0, 0, topics=topics), 5).topics[0].partitions[0].error_code == 0
+
+
+def commit_plainly(world, offset, retention_ms=-1):
+    world.controller.ensure(OFFSETS_TOPIC)
+    topics = [OffsetCommitRequestTopic("orders", partitions=[OffsetCommitRequestPartition(0, offset)])]
+    body = OffsetCommitRequest("g", retention_time_ms=retention_ms, topics=topics)
+    assert world.ask(body, 4).topics[0].partitions[0].error_code == 0
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_last_commit_in_the_log_is_valid_whatever_the_order_of_the_markers(world, restarts):
+    commit_in_transaction(world, 100)
+    commit_plainly(world, 200)
+    if restarts:
+        world.restart()
     end(world, 0, 0)
     assert committed_offset(world) == 200
     world.restart()
     assert committed_offset(world) == 200
+
+
+def test_offset_does_not_expire_while_a_transaction_replaces_it(world):
+    commit_plainly(world, 50, retention_ms=0)
+    commit_in_transaction(world, 100)
+    world.broker.groups.offsets.expire(world.broker.groups.groups["g"])
+    end(world, 0, 0)
+    assert committed_offset(world) == 100
+
+
+def test_deleted_group_has_the_same_offsets_before_and_after_a_restart(world):
+    commit_plainly(world, 50)
+    commit_in_transaction(world, 100)
+    assert world.broker.groups.delete("g") == 0
+    end(world, 0, 0)
+    before = committed_offset(world)
+    world.restart()
+    assert before == committed_offset(world) == -1
 
 
 def test_last_stable_offset_is_not_below_the_start_of_the_log(world):

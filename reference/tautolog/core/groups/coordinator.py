@@ -132,7 +132,8 @@ class GroupCoordinator:
         self.groups.update(groups)
         for producer_id, records in replay.open.items():
             for log_offset, raw, value in records:
-                self.offsets.open.add(index, producer_id, log_offset, self._decode(index, [(raw, value)])[1])
+                if not replay.replaced(log_offset, raw):
+                    self.offsets.open.add(index, producer_id, log_offset, self._decode(index, [(raw, value)])[1])
         largest = self._config.get_int("group.max.size")
         for group in groups.values():
             if isinstance(group, EpochGroup):

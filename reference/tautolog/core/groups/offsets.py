@@ -249,7 +249,7 @@ class Offsets:
         """Return the expired offsets (KIP-211).
 
         The time starts at the end of the last generation. It starts at the commit if the group never had members or
-        no longer reads the topic. Offsets do not expire during a rebalance.
+        no longer reads the topic. Offsets do not expire during a rebalance, or while a transaction replaces them.
         """
         from_commit = Protection.KIP_211_ACTIVE_GROUP_OFFSETS in self._runtime.without
         if not from_commit and not group.offsets_can_expire():
@@ -263,6 +263,7 @@ class Offsets:
             if from_commit or not group.is_subscribed(topic)
             for partition, committed in partitions.items()
             if now_ms >= _end_of(committed, since_ms, retention_ms)
+            and OffsetKey(group.group_id, topic, partition) not in self.open
         ]
 
     def expire(self, group: Group) -> None:
@@ -272,12 +273,13 @@ class Offsets:
     def delete_group(self, group: Group) -> ErrorCode:
         """Write tombstones for a group and all of its offsets."""
         deleted = group.tombstones() if isinstance(group, EpochGroup) else [(group_key(group.group_id), None)]
-        records: list[tuple[bytes | None, bytes | None]] = [
-            (offset_key(group.group_id, topic, partition), None)
-            for topic, partitions in group.offsets.items()
-            for partition in partitions
+        keys = [
+            OffsetKey(group.group_id, topic, index) for topic, indexes in group.offsets.items() for index in indexes
         ]
-        return self._journal.write(group.group_id, [*records, *deleted])
+        error = self._journal.write(group.group_id, [*((offset_key(*key), None) for key in keys), *deleted])
+        if not error:
+            self._replace(keys)
+        return error
 
 
 def _end_of(committed: CommittedOffset, since_ms: int | None, retention_ms: int) -> int:
