@@ -280,6 +280,18 @@ class Journal:
         else:
             partition.when_committed(partition.log.end_offset, then)
 
+    def after_commit(self, name: str, then: Committed) -> None:
+        """Like `when_committed`, but with a timeout. If `then` must wait, it runs in a step of its own, so it may write."""
+
+        def later(error: ErrorCode) -> None:
+            self._runtime.after(0, partial(then, ErrorCode.NOT_COORDINATOR if error else error))
+
+        partition = self.partition(name)
+        if partition is not None and partition.high_watermark < partition.log.end_offset:
+            self._wait(partition, later)
+        else:
+            then(self.check(name))
+
     def _replay(self, index: int) -> Replay:
         """Read one partition. Raises `StorageError` or `RecordsError` if it cannot be read completely."""
         partition = self._replicas.get(self._topic, index)

@@ -282,3 +282,33 @@ def test_group_has_one_type():
     assert ConsumerMember(world, "b", "t").commit(1, 0, epoch=-1) == ErrorCode.GROUP_ID_NOT_FOUND
     ConsumerMember(world, "b", "t", group_id="other").beat()
     assert ShareMember(world, "a", "t", group_id="other").beat().error_code == ErrorCode.GROUP_ID_NOT_FOUND
+
+
+def test_repeated_deletion_does_not_remove_the_states_of_a_new_member():
+    world = world_of()
+    member = ShareMember(world, "a", "t")
+    settle(member)
+    member.request(-1)
+    world.others.failing = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+    world.ask("delete_groups", 2, DeleteGroupsRequest(["g"]))
+    world.others.failing = None
+    topic = AlterShareGroupOffsetsRequestTopic("t", [AlterShareGroupOffsetsRequestPartition(0, 7)])
+    altered = world.ask("alter_share_group_offsets", 0, AlterShareGroupOffsetsRequest("g", [topic]))
+    member = ShareMember(world, "b", "t")
+    member.beat()
+    pass_time(world, 15_000, member)
+    assert len(member.owned) == len(world.others.starts) == 4
+    assert altered.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
+
+
+def test_group_can_be_deleted_if_it_has_missed_the_deletion_of_its_topic():
+    world = world_of()
+    member = ShareMember(world, "a", "t")
+    settle(member)
+    member.request(-1)
+    world.disk_full = True
+    world.controller.drop("t")
+    world.disk_full, world.others.failing = False, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    world.ask("delete_groups", 2, DeleteGroupsRequest(["g"]))
+    pass_time(world, 5000)
+    assert "g" not in world.groups.groups

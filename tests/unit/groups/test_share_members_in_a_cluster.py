@@ -68,3 +68,19 @@ def test_start_offsets_are_on_several_brokers():
     deleted = world.ask(coordinator, 42, 2, DeleteGroupsRequest(["workers"]))
     assert [result.error_code for result in deleted.results] == [0]
     assert describe(world, coordinator) == {}
+
+
+def test_states_stay_if_the_deletion_of_their_group_is_not_committed():
+    world = cluster()
+    old = world.leader(OFFSETS_TOPIC, 0)
+    parts = [altering.AlterShareGroupOffsetsRequestPartition(index, 0) for index in range(6)]
+    topic = altering.AlterShareGroupOffsetsRequestTopic("orders", parts)
+    world.ask(old, 91, 0, altering.AlterShareGroupOffsetsRequest("workers", [topic]))
+    world.cut |= {(other, old) for other in world.processes}  # it can still send requests, but nobody can fetch from it
+    world.run(1000)
+    world.send(old, 42, 2, DeleteGroupsRequest(["workers"]), lambda _: None)
+    world.run(500)
+    world.processes[old].kill()
+    assert world.run(30_000, lambda: world.leader(OFFSETS_TOPIC, 0) not in {old, -1, None})
+    world.run(5000)
+    assert describe(world, world.leader(OFFSETS_TOPIC, 0)) == dict.fromkeys(range(6), (0, 0))

@@ -75,7 +75,7 @@ class GroupCoordinator:
         )
         self.rebalances = Rebalances(runtime, config, self.journal)
         self.heartbeats = Heartbeats(runtime, metadata, config, self.groups, self.journal, self.rebalances)
-        states = ShareStates(States(runtime, metadata, config, brokers), topic_creation)
+        states = ShareStates(States(runtime, metadata, config, brokers), topic_creation, self.journal)
         self.share_heartbeats = ShareHeartbeats(runtime, metadata, config, self.groups, self.journal, states)
         self.share_offsets = ShareOffsets(metadata, self.groups, self.journal, self.share_heartbeats, states, brokers)
         self.streams_heartbeats = StreamsHeartbeats(

@@ -119,7 +119,7 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
         self._change(group, member_id, member)
         topics = self._metadata.image.topics
         group.reconcile(member_id, {topics[name].topic_id for name in member.topics if name in topics})
-        missing = set() if checked and not group.unwritten else self._missing(group)
+        missing = set() if group.deletions or (checked and not group.unwritten) else self._missing(group)
         if missing:
             group.set_partitions(group.partitions.initialize(missing, self._names(missing)))
         self._write(group)

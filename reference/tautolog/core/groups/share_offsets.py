@@ -145,6 +145,8 @@ class ShareOffsets:
             group = ShareGroup(group_id)
         if not isinstance(group, ShareGroup):
             return group
+        if group.deletions:
+            return ErrorCode.COORDINATOR_NOT_AVAILABLE
         return self._heartbeats.initialize(group, starts, then)
 
     def delete(
@@ -153,11 +155,13 @@ class ShareOffsets:
         """Delete the states of all partitions of these topics. If this fails, the topics stay in `deleting`."""
         by_id = self._metadata.image.by_id
         known = group.partitions
-        places = {place for place in known.initialized | known.initializing if place[0] in topics}
-        for topic_id in known.deleting & topics & by_id.keys():
+        existing = topics & by_id.keys()
+        places = {place for place in known.initialized | known.initializing if place[0] in existing}
+        for topic_id in known.deleting & existing:
             places |= {(topic_id, index) for index in range(len(by_id[topic_id].partitions))}
 
         def deleted(errors: Errors) -> None:
+            group.deletions -= 1
             results = dict.fromkeys(sorted(topics), ErrorCode.NONE)
             results |= {topic_id: error for (topic_id, _), error in errors.items() if error}
             done = {topic_id for topic_id, error in results.items() if not error}
@@ -167,6 +171,7 @@ class ShareOffsets:
 
         error = self._heartbeats.set_partitions(group, known.delete(topics))
         if not error:
+            group.deletions += 1
             self._states.delete(group.group_id, sorted(places), deleted)
         return error
 

@@ -1,4 +1,8 @@
-"""The requests of a group coordinator to the share coordinators: initialize, describe and delete the states of share-partitions."""
+"""The requests of a group coordinator to the share coordinators: initialize, describe and delete the states of share-partitions.
+
+A change is sent only when the records of its group are committed. Otherwise the next group coordinator would not know about it, and a
+former one could delete the states of a group that has members.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +12,7 @@ from typing import Any, Final, TypeAlias
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.consumer_member import Place
+from tautolog.core.journal import Journal
 from tautolog.core.messages import delete_share_group_state as deleting
 from tautolog.core.messages import initialize_share_group_state as initializing
 from tautolog.core.messages import read_share_group_state_summary as reading
@@ -28,7 +33,8 @@ Summaries: TypeAlias = dict[Place, reading.PartitionResult | ErrorCode]
 class ShareStates:
     """Sends the requests of one broker. `then` gets the result of each partition when the last one is there."""
 
-    def __init__(self, states: States, topic_creation: TopicCreation) -> None:
+    def __init__(self, states: States, topic_creation: TopicCreation, journal: Journal) -> None:
+        self._journal = journal
         self._states = states
         self._topic_creation = topic_creation
 
@@ -41,7 +47,7 @@ class ShareStates:
             part = initializing.PartitionData(index, state_epoch, offset)
             data = initializing.InitializeStateData(topic_id, [part])
             bodies[topic_id, index] = initializing.InitializeShareGroupStateRequest(group_id, [data])
-        self._send(INITIALIZE, group_id, bodies, lambda results: then(_errors(results)))
+        self._change(INITIALIZE, group_id, bodies, then)
 
     def delete(self, group_id: str, places: Iterable[Place], then: Callable[[Errors], None]) -> None:
         """Delete the states of share-partitions."""
@@ -49,7 +55,7 @@ class ShareStates:
         for topic_id, index in places:
             data = deleting.DeleteStateData(topic_id, [deleting.PartitionData(index)])
             bodies[topic_id, index] = deleting.DeleteShareGroupStateRequest(group_id, [data])
-        self._send(DELETE, group_id, bodies, lambda results: then(_errors(results)))
+        self._change(DELETE, group_id, bodies, then)
 
     def read(self, group_id: str, places: Iterable[Place], then: Callable[[Summaries], None]) -> None:
         """Read the start offsets of share-partitions."""
@@ -58,6 +64,21 @@ class ShareStates:
             data = reading.ReadStateSummaryData(topic_id, [reading.PartitionData(index, -1)])
             bodies[topic_id, index] = reading.ReadShareGroupStateSummaryRequest(group_id, [data])
         self._send(READ_SUMMARY, group_id, bodies, then)
+
+    def _change(
+        self,
+        api: tuple[int, tuple[int, int]],
+        group_id: str,
+        bodies: Mapping[Place, Message],
+        then: Callable[[Errors], None],
+    ) -> None:
+        def committed(error: ErrorCode) -> None:
+            if error:
+                then(dict.fromkeys(bodies, error))
+            else:
+                self._send(api, group_id, bodies, lambda results: then(_errors(results)))
+
+        self._journal.after_commit(group_id, committed)
 
     def _send(
         self,
