@@ -7,8 +7,10 @@ import pytest
 
 from support.share_members import GROUP, ShareMember, ShareWorld
 from support.whole_broker import PEER, WholeBroker
+from tautolog.core.configs.definitions import Resource
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import alter_share_group_offsets as altering
+from tautolog.core.messages import incremental_alter_configs as configuring
 from tautolog.core.messages import write_share_group_state as writing
 from tautolog.core.messages.alter_client_quotas import (
     AlterClientQuotasRequest,
@@ -283,3 +285,27 @@ def test_fetched_records_count_for_the_quota_of_the_client(shares):
     assert shares.world.ask(member.request(max_records=1), 2).throttle_time_ms == 0
     shares.produce(b"x" * 20_000)
     assert shares.world.ask(member.request(), 2).throttle_time_ms > 10_000
+
+
+def begin_before(shares, duration):
+    """Let the group choose its start offset by time. Return the error of the config."""
+    shares.initialize(-1, state_epoch=1)
+    config = configuring.AlterableConfig("share.auto.offset.reset", 0, f"by_duration:{duration}")
+    resource = configuring.AlterConfigsResource(Resource.GROUP, GROUP, [config])
+    return shares.world.ask(configuring.IncrementalAlterConfigsRequest([resource]), 1).responses[0].error_code
+
+
+@pytest.mark.parametrize(("digits", "error"), [(18, 0), (400, ErrorCode.INVALID_CONFIG)])
+def test_very_long_duration_does_not_stop_the_broker(shares, digits, error):
+    found = begin_before(shares, f"P{'9' * digits}D")
+    ShareMember(shares, "m1").fetch()
+    assert found == error
+
+
+def test_unreadable_batch_at_the_start_time_does_not_stop_the_broker(shares, monkeypatch):
+    begin_before(shares, "PT1H")
+    log = shares.world.broker.replicas.get("orders", 0).log
+    monkeypatch.setattr(type(log), "lookup_timestamp", Mock(side_effect=RecordsError("damaged")))
+    answer = shares.world.ask(ShareMember(shares, "m1").request(), 2)
+    assert answer.responses[0].partitions[0].error_code == ErrorCode.UNKNOWN_SERVER_ERROR
+    assert "no start offset in orders-0: damaged" in shares.world.reports[-1]

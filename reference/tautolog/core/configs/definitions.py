@@ -55,7 +55,7 @@ _BITS = {"short": 15, "int": 31, "long": 63}
 _INTEGER = re.compile(r"[+-]?\d{1,40}")
 _DOUBLE = r"[+-]?(?:NaN|Infinity|(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?)[fFdD]?"
 _REPLICA = r"\d+:\d+"
-_DURATION = r"(?i)P(?=.)(?:-?\d+D)?(?:T(?=.)(?:-?\d+H)?(?:-?\d+M)?(?:-?\d+(?:\.\d{1,9})?S)?)?"
+_DURATION = r"(?i)P(?=.)(?:-?\d{1,19}D)?(?:T(?=.)(?:-?\d{1,19}H)?(?:-?\d{1,19}M)?(?:-?\d{1,19}(?:\.\d{1,9})?S)?)?"
 _JAVA_SPACE = "".join(map(chr, range(33)))
 
 STANDARD_AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"

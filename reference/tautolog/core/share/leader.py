@@ -23,6 +23,8 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition, WaitingConsumer
 from tautolog.core.partition.replicas import Replicas
+from tautolog.core.ports import StorageError
+from tautolog.core.records.errors import RecordsError
 from tautolog.core.runtime import Runtime
 from tautolog.core.share.batches import NO_OFFSET, Stored
 from tautolog.core.share.dead_letters import DeadLetters
@@ -167,9 +169,17 @@ class ShareLeader:
             shared.error = ErrorCode.NOT_LEADER_OR_FOLLOWER if fenced else ErrorCode.UNKNOWN_SERVER_ERROR
         elif state.start_offset == NO_OFFSET:
             # It is stored before the first fetch. Otherwise the next leader could choose a later one, and records would be lost.
-            state = state._replace(start_offset=self._first_offset(shared), finished=0)
-            self._states.write(shared.key, state, lambda error: self._loaded(shared, error or state))
-            return
+            try:
+                first = state._replace(start_offset=self._first_offset(shared), finished=0)
+            except (StorageError, RecordsError) as problem:
+                name = f"{shared.partition.topic}-{shared.key.partition}"
+                self._runtime.report(
+                    "error", f"share group {shared.key.group_id} finds no start offset in {name}: {problem}"
+                )
+                shared.error = ErrorCode.UNKNOWN_SERVER_ERROR
+            else:
+                self._states.write(shared.key, first, lambda error: self._loaded(shared, error or first))
+                return
         else:
             shared.state_epoch = state.state_epoch
             shared.in_flight = self.begin(shared, state)
