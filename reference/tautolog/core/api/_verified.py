@@ -39,7 +39,7 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
     if broker.verification.waits(batch.producer_id, again):
         _copy(body)
         return
-    if any(other.producer_id != batch.producer_id for other in found.values()):
+    if len({(one.producer_id, one.producer_epoch) for one in found.values()}) > 1:
         then(dict.fromkeys(found, ErrorCode.INVALID_PRODUCER_ID_MAPPING))
         return
     unknown = [place for place, batch in found.items() if not _is_open(broker, place, batch)]
@@ -53,6 +53,8 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
         for place, later in _transactional(broker, request).items():
             if place not in unknown and not _is_open(broker, place, later):  # it has changed in the meantime
                 errors[place] = ErrorCode.NOT_ENOUGH_REPLICAS
+            if not broker.verification.in_order(place, later, refused=place in errors, adds=adds):
+                errors.setdefault(place, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
         then(_for_client(errors, request.version))
 
     broker.verification.ask(question, answered)

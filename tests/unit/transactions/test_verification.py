@@ -1,0 +1,51 @@
+"""The first records of a transaction in a partition: the leader asks the coordinator before it appends them."""
+
+import pytest
+
+from support.whole_broker import WholeBroker
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
+from tautolog.core.messages.init_producer_id import InitProducerIdRequest
+from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
+from tautolog.core.records.record import build
+from tautolog.core.transactions import verification
+
+
+@pytest.fixture
+def world():
+    world = WholeBroker(transaction_state_log_num_partitions=1)
+    world.controller.create_topic("orders", 2, {})
+    world.controller.ensure(TRANSACTIONS_TOPIC)
+    world.ask(InitProducerIdRequest("payments", 60_000), 5)
+    world.ask(AddPartitionsToTxnRequest([], "payments", 0, 0, [AddPartitionsToTxnTopic("orders", [0, 1])]), 3)
+    return world
+
+
+def batch(sequence, index=0, epoch=0):
+    records = build([(None, b"v")], producer_id=0, producer_epoch=epoch, base_sequence=sequence, transactional=True)
+    return PartitionProduceData(index, records)
+
+
+def produce(world, version, *batches):
+    body = ProduceRequest("payments", -1, 1000, [TopicProduceData("orders", partition_data=list(batches))])
+    return [part.error_code for part in world.ask(body, version).responses[0].partition_responses]
+
+
+@pytest.mark.parametrize("version", [11, 12])
+def test_second_batch_is_not_appended_before_a_first_one_that_must_be_repeated(world, version, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(verification, "PATIENCE_MS", 0)
+        patch.setitem(world.broker.transactions.journal.unread, 0, None)
+        assert produce(world, version, batch(0)) == [ErrorCode.NOT_ENOUGH_REPLICAS]
+    assert produce(world, version, batch(1)) == [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]
+    assert produce(world, version, batch(0)) == produce(world, version, batch(1)) == [0]
+
+
+@pytest.mark.parametrize(("version", "error"), [(11, 0), (12, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)])
+def test_unknown_producer_must_begin_with_sequence_zero_in_transaction_version_two(world, version, error):
+    assert produce(world, version, batch(7)) == [error]
+
+
+def test_request_with_two_epochs_opens_no_transaction_that_never_ends(world):
+    assert produce(world, 12, batch(0), batch(0, 1, epoch=9)) == [ErrorCode.INVALID_PRODUCER_ID_MAPPING] * 2
