@@ -168,6 +168,11 @@ OTHERS: dict[str, list[Other]] = {
             "tries until the dead letter is written; the start offset waits",
             "tries at most five times, and then archives the record without a dead letter",
         ),
+        Other(
+            "The dead-letter topic refuses the timestamp, because the clocks of two brokers differ",
+            "tries until the dead letter is written; the start offset waits",
+            "archives the record without a dead letter",
+        ),
         Other("ShareFetch with an unknown acquire mode", "acquires whole batches", "UNKNOWN_SERVER_ERROR"),
     ],
     "Streams groups": [

@@ -7,7 +7,7 @@ from support.whole_broker import WholeBroker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.messages import incremental_alter_configs as altering
 from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import batch_records
+from tautolog.core.records.record import batch_records, build
 from tautolog.core.share import dead_letters
 from tautolog.core.share.in_flight import Answer
 
@@ -135,3 +135,16 @@ def test_unreadable_records_get_dead_letters_without_a_copy(monkeypatch):
     member.answer((0, 4, Answer.REJECT))
     written = world.broker.replicas.get(TOPIC, 0).log.records(0)
     assert [record.value for record in written] == [b"a", None, None, b"d", None]
+
+
+def test_dead_letter_waits_while_its_topic_refuses_the_timestamp(monkeypatch):
+    def two_hours_ahead(records):
+        return build([record._replace(timestamp=record.timestamp + 7_200_000) for record in records])
+
+    world, member = member_with_records(ENABLED)
+    monkeypatch.setattr(dead_letters, "build", two_hours_ahead)
+    member.answer((0, 0, Answer.REJECT))
+    assert "wait for dlq.orders: INVALID_TIMESTAMP" in world.reports[-1]
+    configure(world, Resource.TOPIC, TOPIC, {"message.timestamp.type": "LogAppendTime"})
+    wait(world, 3000)
+    assert letters(world) == b"a"
