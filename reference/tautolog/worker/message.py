@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
@@ -10,6 +11,7 @@ from tautolog.worker.errors import Reject
 
 Headers = tuple[tuple[str, bytes], ...]
 """Names and values in the order of the record. A name may occur twice."""
+_TOPIC_NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 
 
 class Record(NamedTuple):
@@ -35,6 +37,8 @@ class Outbox:
         partition: int | None = None,
     ) -> None:
         """Send a record. Without `partition`, its key decides."""
+        if not _TOPIC_NAME.fullmatch(topic) or topic in {".", ".."}:
+            raise ValueError(f"{topic!r} is not a valid name of a topic")
         given: set[type] = {type(one) for one in (value, key) if one is not None}
         if given != {bytes}:
             raise TypeError("a record needs a value or a key, and both are bytes")

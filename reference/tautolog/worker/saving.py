@@ -100,7 +100,9 @@ class Saver:
             log.info("a rebalance came before offsets were committed: finished messages are fetched again and skipped")
             return "fail"
         except (KafkaError, TimeoutError) as error:
-            log.warning("offsets were not committed; the next commit includes them: %s", error or "no answer in time")
+            log.warning(
+                "offsets were not committed; the next commit includes them: %s", str(error) or "no answer in time"
+            )
             return "info"
         for partition, offset in offsets.items():
             partition.committed = offset

@@ -24,6 +24,9 @@ from aiokafka.errors import (
     MessageSizeTooLargeError,
     PolicyViolationError,
     RecordListTooLargeError,
+    UnknownError,
+    UnknownTopicOrPartitionError,
+    kafka_errors,
 )
 from aiokafka.structs import OffsetAndMetadata
 
@@ -36,9 +39,23 @@ from tautolog.worker.store.resume import MARK
 from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.worker import Worker
 
+
+class InvalidRecordError(UnknownError):  # type: ignore[misc]  # aiokafka has no types
+    """The answer to a record without a key in a compacted topic, for example.
+
+    aiokafka does not know this code. It raises the same `UnknownError` as for a temporary failure of a broker.
+    """
+
+    errno = 87
+    message = "INVALID_RECORD"
+
+
+kafka_errors.setdefault(InvalidRecordError.errno, InvalidRecordError)
+
 TRANSACTION_SECONDS = 60.0
 """Kafka aborts a transaction after this time."""
 REFUSED = (
+    kafka_errors[InvalidRecordError.errno],
     CorruptRecordException,
     InvalidTimestampError,
     InvalidTopicError,
@@ -92,6 +109,7 @@ class Transactions:
         records = partition.take_records(offset)
         try:
             async with asyncio.timeout(TRANSACTION_SECONDS):
+                await _check_destinations(producer, records)
                 await producer.begin_transaction()
                 sent = [await producer.send(one.topic, **one.fields) for _, one in records]
                 await asyncio.gather(*sent)  # aiokafka commits the transaction even if a record was refused
@@ -103,7 +121,7 @@ class Transactions:
                 with contextlib.suppress(*FAILED):  # then the next transaction finds the record
                     async with asyncio.timeout(TRANSACTION_SECONDS):
                         await self._give_up_refused(partition, records)
-            self._failed(partition, f"the transaction of {partition} failed: {error or type(error).__name__}")
+            self._failed(partition, f"the transaction of {partition} failed: {str(error) or type(error).__name__}")
             return False
         partition.committed = offset
         return True
@@ -124,3 +142,14 @@ class Transactions:
                 letter = DeadLetter(partition.subscription.dead_letter, 1, reason(error))
                 await self._store.save(Progress(dead={partition.log: {offset: letter}}), partition.held)
                 return
+
+
+async def _check_destinations(producer: AIOKafkaProducer, records: Sequence[tuple[int, Record]]) -> None:
+    """Fail if a topic or a partition is missing. In an open transaction, this wait would stop the readers of the other topics."""
+    for topic, index in dict.fromkeys((one.topic, one.fields.get("partition")) for _, one in records):
+        try:
+            partitions = await producer.partitions_for(topic)
+        except UnknownTopicOrPartitionError as error:
+            raise KafkaError(f"topic {topic} was not found") from error
+        if index is not None and index not in partitions:
+            raise KafkaError(f"topic {topic} has no partition {index}")

@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 from aiokafka import AIOKafkaProducer
+from aiokafka.admin import NewTopic
 
 from support.workers import Environment, running, until
 from tautolog.worker import Reject, UsageError, kafka
@@ -53,19 +54,22 @@ def test_records_of_a_failed_run_are_not_written(env):
     assert asyncio.run(scenario()) == ([0, 1, 2, 3, 4, 6, 7, 8, 9], [5])
 
 
-def test_a_message_becomes_a_dead_letter_if_kafka_refuses_its_record(env, monkeypatch):
-    """The record of message 2 is larger than the topic allows."""
+@pytest.mark.parametrize("key", [b"x" * 2_000_000, None], ids=["too large", "no key"])
+def test_a_message_becomes_a_dead_letter_if_kafka_refuses_its_record(env, monkeypatch, key):
+    """A compacted topic refuses the record of message 2."""
     monkeypatch.setattr(worker_running, "REJOIN_SECONDS", 0.1)
     invoices, dead = f"{env.topic}-invoices", f"{env.topic}.dead"
 
     async def scenario():
-        await create(env, invoices)
+        await env.create()
+        async with kafka.Admin(env.bootstrap, {}) as admin:
+            await admin.create_topics([NewTopic(invoices, 1, 1, topic_configs={"cleanup.policy": "compact"})])
         await env.send(*((None, b"%d" % n) for n in range(5)))
         worker = env.worker(guarantee="transactional")
 
         @worker.on(env.topic)
         async def process(order):
-            order.transaction.send(invoices, order.value, key=b"x" * (2_000_000 if order.offset == 2 else 1))
+            order.transaction.send(invoices, order.value, key=key if order.offset == 2 else order.value)
 
         async with running(worker):
             await until(lambda: committed(env, 5))

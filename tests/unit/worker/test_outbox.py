@@ -13,3 +13,9 @@ def test_wrong_header_fails_in_the_handler(header):
     with pytest.raises(TypeError, match="a header"):
         outbox.send("invoices", b"1", headers=(header,))
     assert outbox.records == []
+
+
+@pytest.mark.parametrize("topic", ["", "..", "new invoices", "x" * 250])
+def test_impossible_topic_fails_in_the_handler(topic):
+    with pytest.raises(ValueError, match="not a valid name"):
+        Outbox().send(topic, b"1")

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 from aiokafka import TopicPartition
-from aiokafka.errors import KafkaConnectionError, MessageSizeTooLargeError, ProducerFenced
+from aiokafka.errors import KafkaConnectionError, MessageSizeTooLargeError, ProducerFenced, UnknownTopicOrPartitionError
 
 from tautolog.worker import kafka
 from tautolog.worker.assigned import Assigned
@@ -30,6 +30,11 @@ class Producer:
     async def stop(self):
         pass
 
+    async def partitions_for(self, topic):
+        if topic != "invoices":
+            raise UnknownTopicOrPartitionError
+        return {0}
+
     async def begin_transaction(self):
         if self._error:
             raise self._error
@@ -43,9 +48,9 @@ class Producer:
         raise MessageSizeTooLargeError
 
 
-@pytest.mark.parametrize("error", [None, ProducerFenced(), KafkaConnectionError()])
-def test_worker_continues_if_the_refused_record_cannot_be_found_now(monkeypatch, error):
-    producers = iter([Producer(None), Producer(error)])
+def fail_to_commit(monkeypatch, record, *errors):
+    """Return the saved progress and the reasons of the failures. Each error belongs to one producer."""
+    producers = map(Producer, errors)
     monkeypatch.setattr(kafka, "producer", lambda *_: next(producers))
     saved, failed = [], []
 
@@ -54,12 +59,36 @@ def test_worker_continues_if_the_refused_record_cannot_be_found_now(monkeypatch,
 
     async def scenario():
         worker = SimpleNamespace(group="g", bootstrap="", kafka={})
-        transactions = Transactions(worker, SimpleNamespace(save=save), lambda *reason: failed.append(reason))
+        transactions = Transactions(worker, SimpleNamespace(save=save), lambda _, reason: failed.append(reason))
         await transactions.open([PLACE])
         partition = Assigned(PLACE, "orders:0", SimpleNamespace(dead_letter="dead"), 0, Known(), {})
-        partition.records[0] = [Record("invoices", {})]
+        partition.records[0] = [record]
         return await transactions.commit({partition: 1})
 
     assert asyncio.run(scenario()) is False
+    return saved, failed
+
+
+@pytest.mark.parametrize("error", [None, ProducerFenced(), KafkaConnectionError()])
+def test_worker_continues_if_the_refused_record_cannot_be_found_now(monkeypatch, error):
+    saved, failed = fail_to_commit(monkeypatch, Record("invoices", {}), None, error)
     assert len(failed) == 1, "the worker joins the group again"
     assert [list(progress.dead["orders:0"]) for progress in saved] == ([] if error else [[0]])
+
+
+@pytest.mark.parametrize(
+    ("record", "reason"),
+    [
+        (Record("bills", {}), "topic bills was not found"),
+        (Record("invoices", {"partition": 9}), "topic invoices has no partition 9"),
+    ],
+)
+def test_no_transaction_begins_if_a_destination_is_missing(monkeypatch, record, reason):
+    saved, failed = fail_to_commit(monkeypatch, record, RuntimeError("the transaction began"))
+    assert saved == []
+    assert failed[0].endswith(reason)
+
+
+def test_timeout_has_a_reason(monkeypatch):
+    _, failed = fail_to_commit(monkeypatch, Record("invoices", {}), TimeoutError())
+    assert failed == ["the transaction of orders-0 failed: TimeoutError"]
