@@ -1,7 +1,7 @@
 """UpdateFeatures, versions 0-2 (KIP-584): set the level of features of the cluster.
 
 All registered brokers must support the new level. A lower level needs the permission to downgrade in the request. `metadata.version` cannot
-be lowered.
+be lowered. `kraft.version=1` is accepted and changes nothing: the quorum always has this level.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from tautolog.core.services import Services
 KEY = 57
 VERSIONS = (0, 2)
 
+_QUORUM_LEVEL = ("kraft.version", 1)
 _UPGRADE = 1
 _DOWNGRADES = (2, 3)
 
@@ -34,19 +35,20 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
 def _answer(broker: Services, request: Request) -> UpdateFeaturesResponse:
     body, image = request.body, broker.controller.image
     assert isinstance(body, UpdateFeaturesRequest)
-    for update in body.feature_updates:
+    updates = [one for one in body.feature_updates if (one.feature, one.max_version_level) != _QUORUM_LEVEL]
+    for update in updates:
         problem = features.unsupported(image, update.feature, update.max_version_level) or _direction(image, update)
         if problem is not None:
             text = f"Invalid update version {update.max_version_level} for feature {update.feature:.200}. {problem}"
             return UpdateFeaturesResponse(0, ErrorCode.INVALID_UPDATE_VERSION, text)
-    levels = {update.feature: update.max_version_level for update in body.feature_updates}
+    levels = {update.feature: update.max_version_level for update in updates}
     records = [
         FeatureLevelRecord(name, level) for name, level in levels.items() if level != image.features.get(name, 0)
     ]
     refusal = None if body.validate_only else broker.controller.write(records)
     if refusal is not None:
         return UpdateFeaturesResponse(0, *refusal)
-    results = [UpdatableFeatureResult(name, 0, "NONE") for name in levels if request.version < 2]
+    results = [UpdatableFeatureResult(one.feature, 0, "NONE") for one in body.feature_updates if request.version < 2]
     return UpdateFeaturesResponse(0, 0, None, results)
 
 
