@@ -8,6 +8,7 @@ from support.group_transcript import subscription
 from support.group_world import GroupWorld
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.records import group_key, offset_key
+from tautolog.core.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from tautolog.core.messages.delete_groups import DeleteGroupsRequest
 from tautolog.core.messages.describe_groups import DescribeGroupsRequest
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
@@ -313,6 +314,12 @@ def test_coordinator_is_unavailable_if_the_offsets_topic_cannot_be_created(world
     world.topic_creation.create = lambda names, then: then(dict.fromkeys(names, ErrorCode.KAFKA_STORAGE_ERROR))
     answer = world.ask("find_coordinator", 3, FindCoordinatorRequest("g"))
     assert (answer.error_code, answer.node_id) == (ErrorCode.COORDINATOR_NOT_AVAILABLE, -1)
+
+
+def test_describe_says_that_a_group_has_another_type(world):
+    world.ask("join_group", 9, join())
+    groups = world.ask("consumer_group_describe", 1, ConsumerGroupDescribeRequest(["g", "h"])).groups
+    assert [group.error_message for group in groups] == ["Group g is not a consumer group.", "Group h not found."]
 
 
 def test_describe_unknown_group_gives_dead_or_not_found(world):

@@ -24,6 +24,7 @@ def answer_groups(
     response: Callable[..., Message],
     details: Callable[[G], dict[str, Any]],
     *,
+    kind: str,
     feature: str,
 ) -> None:
     """Describe each group, or answer with an error for it. `details` returns the assignor and the members of a group."""
@@ -39,7 +40,8 @@ def answer_groups(
         if error:
             groups.append(described(error, group_id=group_id))
         elif group is None:
-            groups.append(described(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id:.200} not found.", group_id))
+            problem = f"is not a {kind} group" if group_id in broker.groups.groups else "not found"
+            groups.append(described(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id:.200} {problem}.", group_id))
         else:
             one = described(
                 group_id=group_id,

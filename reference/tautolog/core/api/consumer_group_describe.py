@@ -42,6 +42,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         DescribedGroup,
         ConsumerGroupDescribeResponse,
         details,
+        kind="consumer",
         feature="group.version",
     )
 

@@ -38,6 +38,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         DescribedGroup,
         ShareGroupDescribeResponse,
         details,
+        kind="share",
         feature="share.version",
     )
 

@@ -61,6 +61,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         DescribedGroup,
         StreamsGroupDescribeResponse,
         details,
+        kind="streams",
         feature="streams.version",
     )
 
