@@ -32,6 +32,10 @@ from tautolog.wire.codec import API_VERSIONS, decode_response, encode_request
 from tautolog.wire.frames import split
 
 LARGEST_ANSWER: Final = 0x4000_0000
+MOST_REFUSALS: Final = 10
+"""So many connections to an address may end without an answered call. A crash ends a few, and the next call must notice it at once."""
+REFUSED_PAUSE_S: Final = 1.0
+"""After each further refusal, calls fail for this time without a new connection. Handshakes and logins cost much CPU time."""
 
 Versions = tuple[int, int]
 Place = tuple[str, int, str]
@@ -53,6 +57,8 @@ class Calls:
         self.secured = secured
         self.problems: dict[tuple[str, int], str] = {}
         """The last logged problem with TLS or the login, for each address."""
+        self.refusals: dict[tuple[str, int], tuple[int, float]] = {}
+        """The number of refusals since the last answered call, and the time of the last one, for each address."""
         self.loop = asyncio.get_running_loop()
         self._channels: dict[Place, _Channel] = {}
 
@@ -61,6 +67,11 @@ class Calls:
         place = (*call.to, call.channel)
         channel = self._channels.get(place)
         if channel is None:
+            count, last_s = self.refusals.get(call.to, (0, 0.0))
+            if count > MOST_REFUSALS and self.loop.time() < last_s + REFUSED_PAUSE_S:
+                failure = Failure(FailureKind.UNREACHABLE, f"{call.to[0]}:{call.to[1]} does not accept this node")
+                self.loop.call_soon(lambda: self.answered(call.number, failure))  # `close` may replace `answered`
+                return
             channel = self._channels[place] = _Channel(self, place)
         channel.send(call)
 
@@ -108,7 +119,7 @@ class _Channel(asyncio.Protocol):
         self._unsent: list[_Pending] = []
         self._sent: deque[_Pending] = deque()
         self._requests = 0
-        self._closed = False
+        self._closed = self._accepted = False
         self._security = None if calls.secured is None else calls.secured.client()
         self._connecting = calls.loop.create_task(self._connect())
 
@@ -197,6 +208,7 @@ class _Channel(asyncio.Protocol):
         """The other side or the network has ended the connection."""
         if isinstance(exc, ssl.SSLError) and self._known is None:
             self._not_accepted(explain(exc))
+        self._count_refusal()
         self.end(Failure(FailureKind.RESET, str(exc or "the other side closed the connection")))
 
     # requests and answers
@@ -237,6 +249,9 @@ class _Channel(asyncio.Protocol):
         if number != pending.number:
             raise ProtocolError(f"it belongs to request {number}, and request {pending.number} comes first")
         self._sent.popleft()
+        if not self._accepted and self._known is not None:
+            self._accepted = True
+            self._calls.refusals.pop(call.to, None)
         pending.end(Answer(version, message if call.client is None else unwrap(call.key, version, message)))
 
     # the first requests
@@ -275,7 +290,14 @@ class _Channel(asyncio.Protocol):
         if self._calls.secured is not None and self._calls.problems.get((host, port)) != reason:
             self._calls.problems[host, port] = reason
             self._calls.secured.say("error", text)
+        self._count_refusal()
         self.end(Failure(FailureKind.UNREACHABLE, text))
+
+    def _count_refusal(self) -> None:
+        """A node that expects another protocol, or that misses a permission, only closes the connection. So that counts, too."""
+        if self._calls.secured is not None and not self._closed and not self._accepted:
+            count, _ = self._calls.refusals.get(self._place[:2], (0, 0.0))
+            self._calls.refusals[self._place[:2]] = count + 1, self._calls.loop.time()
 
 
 def _common(spoken: Versions, known: Versions | None) -> int | None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import select
+from unittest.mock import Mock
 
 import pytest
 import uvloop
@@ -13,7 +14,8 @@ from tautolog.core.messages.envelope import EnvelopeRequest
 from tautolog.core.messages.fetch import FetchRequest
 from tautolog.core.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from tautolog.core.node import CONTROLLERS, ITSELF, Answer, Call, FailureKind, Peer
-from tautolog.net.calls import Calls
+from tautolog.core.security.scram import LoginError
+from tautolog.net.calls import Calls, Secured
 from tautolog.net.listener import Limits
 from tautolog.net.run import listen
 from tautolog.wire.codec import encode_response
@@ -31,10 +33,10 @@ def run(request):
 class Caller:
     """Makes calls to one address, and keeps their outcomes."""
 
-    def __init__(self, address):
+    def __init__(self, address, secured=None):
         self.address = address
         self.outcomes = {}
-        self.calls = Calls(self.answered)
+        self.calls = Calls(self.answered, secured)
         self.made = 0
         self.then = {}
 
@@ -287,3 +289,33 @@ def test_call_effect_of_a_node_is_executed(run):
             assert outcome.message.error_code == 8
 
     run(scenario())
+
+
+@pytest.mark.parametrize(("pause_s", "logins", "answers"), [(3600, 2, 0), (0, 4, 7)])
+def test_repeated_refusal_of_a_login_pauses_new_connections(run, monkeypatch, pause_s, logins, answers):
+    monkeypatch.setattr("tautolog.net.calls.REFUSED_PAUSE_S", pause_s)
+    monkeypatch.setattr("tautolog.net.calls.MOST_REFUSALS", 1)
+    security = Mock(tls=None, login=Mock(side_effect=[*[LoginError("wrong password")] * 3, ()]))
+    say = Mock()
+
+    async def scenario():
+        async with SmallServer() as server:
+            caller = Caller(server.addresses["PLAINTEXT"], Secured(lambda: security, say))
+            outcomes = [await caller.outcome(caller.heartbeat(1)) for _ in range(10)]
+            caller.calls.close()
+            assert bool(caller.calls.refusals) == (not answers)
+            return [outcome.kind for outcome in outcomes if not isinstance(outcome, Answer)]
+
+    assert run(scenario()) == [FailureKind.UNREACHABLE] * (10 - answers)
+    assert (security.login.call_count, say.call_count) == (logins, 1)
+
+
+def test_peer_that_closes_each_connection_gets_a_pause(run, monkeypatch):
+    monkeypatch.setattr("tautolog.net.calls.REFUSED_PAUSE_S", 3600)
+
+    async def scenario():
+        async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as server:
+            caller = Caller(server.sockets[0].getsockname(), Secured(lambda: None, Mock()))
+            return [(await caller.outcome(caller.heartbeat(1))).kind for _ in range(13)]
+
+    assert run(scenario()) == [FailureKind.RESET] * 11 + [FailureKind.UNREACHABLE] * 2
