@@ -105,7 +105,11 @@ OTHERS: dict[str, list[Other]] = {
         Other("Produce without records (null)", "INVALID_RECORD", "never answers"),
         Other("One partition twice in a Produce request", "appends both batches", "appends only the second one"),
         Other("Fetch, at the size limit", "ends with a whole batch", "cuts the last batch, and clients drop the rest"),
-        Other("The disk is full", "KAFKA_STORAGE_ERROR for Produce; everything else works", "the broker stops"),
+        Other(
+            "The disk is full",
+            "writes fail and reads work; the broker keeps its partitions, and stops at the next election of a controller",
+            "the broker stops",
+        ),
     ],
     "Logins": [
         Other("Anonymous clients of a cluster with users", "need `allow.anonymous.listeners`", "are served"),

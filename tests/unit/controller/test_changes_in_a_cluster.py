@@ -18,10 +18,11 @@ from tautolog.core.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
 )
 from tautolog.core.messages.vote import VoteRequest, VoteRequestPartitionData, VoteRequestTopicData
-from tautolog.core.metadata.records import FeatureLevelRecord
+from tautolog.core.metadata.records import FeatureLevelRecord, ProducerIdsRecord
 from tautolog.core.node import CONTROLLERS, Left, Peer, Request
 from tautolog.core.ports import StorageError
 from tautolog.core.quorum import snapshots
+from tautolog.core.ports import StorageError, StorageFull
 from tautolog.core.quorum.member import TOPIC as METADATA
 
 TOPIC = 2
@@ -263,3 +264,16 @@ def test_controller_can_change_while_a_follower_syncs_a_snapshot():
         release(effect, waits=True)
     world.run(5000)
     assert slow.broker.metadata.end_offset == world.controller().broker.metadata.end_offset
+
+
+def test_controller_with_a_full_disk_resigns(monkeypatch):
+    world = ClusterWorld(1).start()
+    full = world.controller()
+
+    def refuse(_values):
+        raise StorageFull("no space")
+
+    monkeypatch.setattr(full.broker.quorum, "append", refuse)
+    assert full.broker.controller.write([ProducerIdsRecord(1, 0, 1000)]) is not None
+    assert world.run(1000, lambda: world.controller() not in {None, full})
+    world.create("orders")

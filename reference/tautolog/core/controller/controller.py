@@ -37,7 +37,7 @@ from tautolog.core.metadata.records import (
     encode,
 )
 from tautolog.core.node import Durable, Token
-from tautolog.core.ports import StorageError
+from tautolog.core.ports import StorageError, StorageFull
 from tautolog.core.quorum.log import TooLarge
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.runtime import Runtime
@@ -128,6 +128,8 @@ class Controller:
             return creation.TOO_MANY_RECORDS
         except StorageError as error:
             self.runtime.report("error", f"metadata not changed: {error}")
+            if isinstance(error, StorageFull):  # only another controller can remove this node from the in-sync replicas
+                self.runtime.after(0, self.quorum.end_epoch)
             return _STORAGE_ERROR
         for record in records:
             self.image.apply(record)
