@@ -23,6 +23,7 @@ from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopi
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.node import Answer, Failure, FailureKind, Peer, Request
+from tautolog.core.ports import StorageFull
 from tautolog.core.records.record import build
 
 
@@ -287,3 +288,20 @@ def test_metadata_request_that_is_read_before_the_end_of_the_leaders_connection(
     other.settle()
     assert world.run(1100, lambda: answers)
     assert answers[0].topics[0].partitions[0].leader_id != leader
+
+
+def test_follower_logs_a_full_disk_once_until_it_has_space_again(monkeypatch):
+    world = ClusterWorld(1).start()
+    world.create("orders")
+    leader = world.leader("orders", 0)
+
+    def refuse(*_):
+        raise StorageFull("no space")
+
+    for lines in (2, 4):  # there are two followers
+        with monkeypatch.context() as patch:
+            patch.setattr("tautolog.core.partition.partition.Partition.append_fetched", refuse)
+            world.produce(leader, "orders", 0, b"x")
+            world.run(4000)
+        world.run(3000)
+        assert sum("no space" in line for line in world.reports) == lines

@@ -67,6 +67,8 @@ class Fetcher:
         self._trusted: set[tuple[bytes, int]] = set()
         self._asked: dict[tuple[bytes, int], tuple[int, int]] = {}
         """The leader epoch and the offset of the last request for each partition."""
+        self._failing: set[tuple[bytes, int]] = set()
+        """The partitions whose last append has failed. Only the first failure is logged."""
         self._session_epoch = 0
         self._busy = False
         self._ended_ms: int | None = None
@@ -93,6 +95,7 @@ class Fetcher:
         key = partition.topic_id, partition.index
         if self._partitions.pop(key, None) is not None:
             self._asked.pop(key, None)
+            self._failing.discard(key)
             self._changed.pop(key, None)
             self._forgotten[key] = None
 
@@ -202,13 +205,16 @@ class Fetcher:
                 if self._begins_earlier(partition, data):
                     return
                 partition.append_fetched(data.records, self._runtime.now)
+                self._failing.discard(key)
                 self._changed[key] = None
             start_offset = partition.log_start_offset
             partition.follow(data.high_watermark, data.log_start_offset)
             if partition.log_start_offset != start_offset:
                 self._changed[key] = None  # the leader may wait until the records are deleted here, too
         except (StorageError, RecordsError) as error:
-            self._runtime.report("error", f"{partition.log.folder}: fetched records cannot be appended: {error}")
+            if key not in self._failing:
+                self._failing.add(key)
+                self._runtime.report("error", f"{partition.log.folder}: fetched records cannot be appended: {error}")
             self._later(partition, self._config.get_int("replica.fetch.backoff.ms"))
 
     def _begins_earlier(self, partition: Partition, data: PartitionData) -> bool:
