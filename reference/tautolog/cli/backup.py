@@ -243,8 +243,7 @@ def _produce(cluster: Cluster, topic: str, content: Content, records: Iterator[O
         "max_request_size": max(1 << 20, content.largest_bytes + OVERHEAD_BYTES),
         "delivery_timeout_ms": int(FLUSH_SECONDS * 1000),
     }
-    with cluster.producer(**config) as producer:
-        sender = Sender(producer, cluster, topic)
+    with cluster.producer(**config) as producer, Sender(producer, cluster, topic).watched() as sender:
         for record in records:
             sender.send(record)
         sender.finish()

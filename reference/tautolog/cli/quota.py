@@ -10,6 +10,7 @@ import click
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
+from tautolog.core.errors import ErrorCode
 
 DEFAULT: Final = "*"
 KINDS: Final = ("user", "client-id", "ip")
@@ -84,6 +85,9 @@ def _entity(options: Mapping[str, str | None]) -> dict[str, str]:
 def _alter(cluster: Cluster, entity: Mapping[str, str], changes: list[tuple[str, float, bool]]) -> None:
     parts = [(kind, None if name == DEFAULT else name) for kind, name in entity.items()]
     answer = cluster.ask("AlterClientQuotas", entries=[(parts, changes)], validate_only=False)
+    for entry in answer.entries:
+        if entry.error_code == ErrorCode.INVALID_REQUEST:  # only the cluster knows its names and ranges
+            raise Usage(cluster.refusal("the quotas", entry.error_code, entry.error_message))
     cluster.check("the quotas", *answer.entries)
 
 

@@ -175,6 +175,15 @@ class TestProduce:
         text = shell.fails("produce", "p-full", *(f"-X{setting}" for setting in settings), stdin="x\n")
         assert "did not acknowledge a record in time. Perhaps the disk of a broker is full" in text
 
+    def test_long_wait_is_reported_once(self, kafka, monkeypatch):
+        shell = Shell(kafka.bootstrap)
+        shell.ok("topic", "create", "p-wait")
+        kafka.fill_disk()
+        monkeypatch.setattr("tautolog.cli.produce.NOTICE_SECONDS", 0.05)
+        monkeypatch.setattr("tautolog.cli.produce.FLUSH_SECONDS", 1)
+        result = shell.runner.invoke(tautolog, "produce p-wait --acks 1 -X request.timeout.ms=500", input="x\n")
+        assert result.stderr.count("still waiting") == 1
+
 
 class TestConsume:
     @pytest.mark.parametrize(

@@ -103,7 +103,7 @@ def test_client_above_its_request_quota_has_to_wait(served):
         with connection.socket:
             assert [throttle_ms(connection) > 0 for _ in range(2)] == [False, waits]
     assert run(served, f"quota delete {entity}") == "deleted 1 quota\n"
-    assert "It supports connection_creation_rate" in run(served, "quota set --ip * request_percentage=1", 1)
+    assert "It supports connection_creation_rate" in run(served, "quota set --ip * request_percentage=1", 64)
 
 
 def test_connection_above_the_limit_is_closed(serve):
@@ -133,10 +133,11 @@ def test_node_without_permission_does_not_flood_the_log(serve):
     assert [served.log_text().count(text) for text in ("denied", "super.users", "connection is closed")] == [1, 1, 1]
 
 
-def test_produce_names_the_missing_permission(serve):
+@pytest.mark.parametrize("resources", ["--cluster --topic *", "--topic orders"])
+def test_produce_names_the_missing_permission(serve, resources):
     served = serve(settings={"authorizer.class.name": STANDARD_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"})
     run(served, "topic create orders")
-    run(served, "acl add ANONYMOUS --operation describe --cluster --topic *")
+    run(served, f"acl add ANONYMOUS --operation describe {resources}")
     result = CliRunner().invoke(tautolog, ["produce", "orders", "--bootstrap", served.bootstrap], input="x\n")
     assert result.exit_code == 1
     assert "needs the permission Write on topic orders" in result.output

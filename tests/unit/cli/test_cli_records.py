@@ -2,6 +2,7 @@
 
 import json
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from kafka.errors import KafkaTimeoutError
@@ -9,6 +10,7 @@ from kafka.errors import KafkaTimeoutError
 from tautolog.cli import positions, records
 from tautolog.cli.errors import Usage
 from tautolog.cli.positions import Position
+from tautolog.cli.produce import FLUSH_SECONDS, Sender
 from tautolog.cli.remote import Cluster, Failed, error_in, pairs
 
 
@@ -166,3 +168,18 @@ class TestCluster:
         for text in ("a", "=b"):
             with pytest.raises(Usage, match="write NAME=VALUE"):
                 pairs((text,), "--config")
+
+
+def test_timeout_of_a_sender_does_not_begin_again_for_each_batch():
+    waited = 0
+
+    def flush(timeout):
+        nonlocal waited
+        if waited < 50 < waited + timeout:  # the first batch ends after 50 s, and the second one never
+            waited = 50
+        waited += timeout
+        raise KafkaTimeoutError
+
+    with pytest.raises(Failed, match="did not acknowledge all records"):
+        Sender(Mock(flush=flush), Mock(), "orders").finish()
+    assert waited == FLUSH_SECONDS
