@@ -45,6 +45,7 @@ API_VERSIONS: Final = struct.pack(">ihhih", 10, 18, 0, 1, -1)
 """An ApiVersions request, version 0. A broker answers it without authentication."""
 TIMEOUT_SECONDS: Final = 10.0
 """The time for retries after a temporary error, such as a missing coordinator."""
+LIMIT_HINT: Final = "it may also have reached a limit of connections"
 
 Result = TypeVar("Result")
 
@@ -271,6 +272,9 @@ class Cluster:
                         client_config.try_login(self.security, connection, host)
                         return f"{host}:{port}"
                     connection.sendall(API_VERSIONS)
+                except (ssl.SSLEOFError, ConnectionResetError, BrokenPipeError):
+                    refusal = f"{host}:{port} closes the connection; check security.protocol; {LIMIT_HINT}"
+                    continue
                 except (ssl.SSLError, LoginError, SettingsError) as error:
                     refusal = f"cannot connect to {host}:{port}: {tls.explain(error) if isinstance(error, ssl.SSLError) else error}"
                     continue
@@ -292,7 +296,7 @@ class Cluster:
         hint = "if it needs TLS or a login, use --command-config"
         if self.security is not None:
             hint = "check security.protocol"
-        return Failed(f"{self} accepts connections but does not answer as a Kafka broker; {hint}")
+        return Failed(f"{self} accepts connections but does not answer as a Kafka broker; {hint}; {LIMIT_HINT}")
 
 
 _PLAIN: Final[dict[int, str]] = {
