@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import logging
+import os
 import subprocess
 import sys
 from collections.abc import Callable
@@ -104,6 +105,22 @@ class Observing:
             from tautolog.cli.console import workers
 
             workers.check(self.console_store)
+
+    def check_console(self, settings: dict[str, str], listener: str) -> None:
+        """Fail if the console needs client configs for this listener and has none."""
+        if not self.console or self.console_config or os.environ.get("TAUTOLOG_COMMAND_CONFIG"):
+            return
+        from tautolog.core.configs.broker import BrokerConfig
+        from tautolog.net.security.policy import protocol_of
+        from tautolog.net.security.settings import SettingsError
+
+        with contextlib.suppress(SettingsError):  # the start of the broker reports it
+            protocol = protocol_of(BrokerConfig(settings), listener)
+            if protocol.tls or protocol.sasl:
+                raise Usage(
+                    f"--console is a client of the listener {listener}: "
+                    f"add --console-config FILE with security.protocol={protocol.name} and its other client configs"
+                )
 
     def configs(self, brokers: int) -> tuple[dict[str, str], ...]:
         """The configs of each broker of a cluster."""

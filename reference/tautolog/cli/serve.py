@@ -90,7 +90,9 @@ def serve(
         complaint = BrokerConfig.check(settings)
         if complaint is not None:
             raise Usage(complaint)
-        host, port = read_listeners(settings, listen, None)[0][0].address
+        first = read_listeners(settings, listen, None)[0][0]
+        observing.check_console(settings, first.name)
+        host, port = first.address
         place = Path(data or "tautolog-data").absolute()
         given = tuple(filter(None, (racks or "").split(",")))
         addresses = tuple(parse_address("--advertise", one) for one in advertise.split(",")) if advertise else ()
@@ -109,6 +111,7 @@ def serve(
     options = options._replace(metrics=observing.metrics_address, slow_request_ms=observing.slow_request_ms)
     if observing.console and not options.clients:
         raise Usage("--console is a client, and a node with process.roles=controller serves none")
+    observing.check_console(dict(options.settings), options.listener)
     observing.start_log(options.node_id if options.voters else None)
     try:
         ended = run(options, partial(ready, observing, options.data))

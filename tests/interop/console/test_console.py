@@ -41,6 +41,23 @@ def test_top_shows_topics_lag_and_clients(served):
         assert "\x1b" not in text
 
 
+def test_top_says_that_groups_may_be_missing(served, monkeypatch):
+    command = ["top", "--bootstrap", served.bootstrap, "--interval", "0.1"]
+    assert "may be missing" not in CliRunner().invoke(tautolog, command).stderr
+    monkeypatch.setattr("tautolog.cli.reading.groups.LIST_GROUPS", (16, 99, 99))  # the broker lacks this version
+    result = CliRunner().invoke(tautolog, command)
+    assert "some groups may be missing" in result.stderr
+    assert "topic\torders" in result.stdout
+
+
+@pytest.mark.parametrize("more", [(), ("--brokers=3",)])
+def test_console_of_a_secured_listener_needs_client_configs(tmp_path, more):
+    options = ["--set=listeners=OUT://127.0.0.1:0", "--set=listener.security.protocol.map=OUT:SASL_SSL", *more]
+    result = CliRunner().invoke(tautolog, ["serve", f"--data={tmp_path}", "--console=127.0.0.1:0", *options])
+    assert result.exit_code == 64
+    assert "--console-config FILE with security.protocol=SASL_SSL" in result.output
+
+
 def test_large_values_are_cut_between_characters(url):
     (record,) = ask(url, "records", topic="orders", text="€")[1]["records"]
     assert (record["cut"], record["size"], set(record["value"])) == (True, 150_000, {"€"})
