@@ -20,9 +20,8 @@ from tautolog.core.messages.incremental_alter_configs import (
 from tautolog.core.messages.vote import VoteRequest, VoteRequestPartitionData, VoteRequestTopicData
 from tautolog.core.metadata.records import FeatureLevelRecord, ProducerIdsRecord
 from tautolog.core.node import CONTROLLERS, Left, Peer, Request
-from tautolog.core.ports import StorageError
-from tautolog.core.quorum import snapshots
 from tautolog.core.ports import StorageError, StorageFull
+from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.member import TOPIC as METADATA
 
 TOPIC = 2

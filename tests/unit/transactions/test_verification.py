@@ -49,3 +49,4 @@ def test_unknown_producer_must_begin_with_sequence_zero_in_transaction_version_t
 
 def test_request_with_two_epochs_opens_no_transaction_that_never_ends(world):
     assert produce(world, 12, batch(0), batch(0, 1, epoch=9)) == [ErrorCode.INVALID_PRODUCER_ID_MAPPING] * 2
+    assert produce(world, 12, batch(0, epoch=9), batch(0)) == [ErrorCode.INVALID_PRODUCER_ID_MAPPING] * 2

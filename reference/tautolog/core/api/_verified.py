@@ -27,7 +27,8 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
 
     If this takes more than one step, the records are copied, because the server uses their buffer again.
     """
-    found = _transactional(broker, request)
+    batches = _transactional(broker, request)
+    found = dict(batches)
     adds = request.version >= _ADDS_SINCE
     if not found or (not adds and Protection.KIP_890_VERIFICATION in broker.without):
         then({})
@@ -39,7 +40,7 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
     if broker.verification.waits(batch.producer_id, again):
         _copy(body)
         return
-    if len({(one.producer_id, one.producer_epoch) for one in found.values()}) > 1:
+    if len({(one.producer_id, one.producer_epoch) for _, one in batches}) > 1:
         then(dict.fromkeys(found, ErrorCode.INVALID_PRODUCER_ID_MAPPING))
         return
     unknown = [place for place, batch in found.items() if not _is_open(broker, place, batch)]
@@ -50,7 +51,7 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
     question = Question(body.transactional_id or "", batch.producer_id, batch.producer_epoch, unknown, adds)
 
     def answered(errors: Errors) -> None:
-        for place, later in _transactional(broker, request).items():
+        for place, later in dict(_transactional(broker, request)).items():
             if place not in unknown and not _is_open(broker, place, later):  # it has changed in the meantime
                 errors[place] = ErrorCode.NOT_ENOUGH_REPLICAS
             if not broker.verification.in_order(place, later, refused=place in errors, adds=adds):
@@ -60,11 +61,11 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
     broker.verification.ask(question, answered)
 
 
-def _transactional(broker: Services, request: Request) -> dict[Place, Batch]:
-    """Return the transactional batches for partitions that this broker leads."""
+def _transactional(broker: Services, request: Request) -> list[tuple[Place, Batch]]:
+    """Return the transactional batches for partitions that this broker leads. A request can name a partition twice."""
     body = request.body
     assert isinstance(body, ProduceRequest)
-    found: dict[Place, Batch] = {}
+    found = []
     for topic in body.topic_data:
         known = broker.image.by_id.get(topic.topic_id)
         name = topic.name if known is None else known.name
@@ -77,7 +78,7 @@ def _transactional(broker: Services, request: Request) -> dict[Place, Batch]:
             except RecordsError:
                 continue  # the append refuses it
             if batch.is_transactional:
-                found[name, data.index] = batch
+                found.append(((name, data.index), batch))
     return found
 
 
