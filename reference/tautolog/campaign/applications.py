@@ -499,10 +499,6 @@ class AdminApplication(Application):
 
     client: Admin
 
-    def __init__(self, client: Admin, shared: SharedState, stream: Stream, owner: str) -> None:
-        super().__init__(client, shared, stream, owner)
-        self._scratch = 0
-
     def _begin(self) -> None:
         self._every(lambda: self.stream.between(300, 4000), self._do)
 

@@ -183,10 +183,8 @@ class Invariants:
             if batch.next_offset > partition.high_watermark:
                 return
             found = batch.leader_epoch, batch.crc
-            if batch.base_offset >= committed.end_offset:
-                committed.batches[batch.base_offset] = found
-                committed.end_offset = batch.next_offset
-            elif committed.batches.get(batch.base_offset) != found and not partition.log.config.compacts:
+            committed.end_offset = max(committed.end_offset, batch.next_offset)
+            if committed.batches.setdefault(batch.base_offset, found) != found and not partition.log.config.compacts:
                 where = f"{partition.topic}-{partition.index}, offset {batch.base_offset}"
                 raise BrokenInvariant(node_id, f"{where}: broker {node_id} has another committed batch than the others")
 

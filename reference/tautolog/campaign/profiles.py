@@ -48,6 +48,8 @@ class Profile:
     """The protocol of the groups: `classic`, `consumer` (KIP-848), `share` (KIP-932) or `streams` (KIP-1071)."""
     small: bool = False
     """Whether the only clients are a producer and one small group, which send and poll about twice a second."""
+    maintenance: bool = False
+    """Whether partitions move between the brokers, and the brokers maintain their logs several times a second."""
     victims: str = ""
     """Faults strike only clients whose names begin with this text."""
 
@@ -96,6 +98,16 @@ PROFILES: Final = {
             brokers=3,
             seconds=54,
             small=True,
+        ),
+        Profile(
+            "maintenance",
+            "four brokers with reassignments, retention, compaction and snapshots; all faults",
+            (*_ALL, "rolling-restart"),
+            POWER + SYNC,
+            brokers=4,
+            seconds=10,
+            small=True,
+            maintenance=True,
         ),
         Profile(
             "transactions",

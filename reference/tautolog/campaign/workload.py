@@ -7,9 +7,10 @@ ways to commit, and an admin client that changes topics and configs. Some client
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import Any, Final
 
-from tautolog.campaign import sharing
+from tautolog.campaign import maintenance, sharing
 from tautolog.campaign.applications import (
     COPIERS,
     AdminApplication,
@@ -76,7 +77,8 @@ class Participants:
         self.shared = shared
         self.profile = profile
         self._stream = world.choices.stream("workload")
-        self.settings = {**self._broker_settings(), **(configs or {})}
+        frequent = maintenance.BROKER_SETTINGS if profile.maintenance else {}
+        self.settings = {**self._broker_settings(), **frequent, **(configs or {})}
         names = [f"broker-{number}" for number in range(1, profile.brokers + 1)]
         self.bootstrap = [(name, PORT) for name in names]
         self.brokers = add_brokers(world, names, self.settings, fsync, make_broker)
@@ -125,6 +127,10 @@ class Participants:
         """Choose the clients, and add their processes without starting them. `wanted` names those that are needed."""
         stream = self._stream
         self._wanted = wanted
+        if self.profile.maintenance:
+            operator = partial(maintenance.OperatorApplication, brokers=len(self.brokers))
+            self._add(self.others, "operator", self._plain(Admin, operator))
+            self._add(self.others, "updater", self._plain(Producer, maintenance.UpdatingApplication))
         if self.profile.transactions:
             self._populate_transactions()
             return
@@ -144,7 +150,7 @@ class Participants:
         for number in range(stream.between(1, 2)):
             self._group(f"group-{number + 1}")
         if stream.happens(600_000):
-            self._add(self.others, "admin-1", self._admin())
+            self._add(self.others, "admin-1", self._plain(Admin, AdminApplication))
 
     def _populate_transactions(self) -> None:
         """Choose clients with transactions. Some of them have the same transactional id, so they replace each other."""
@@ -356,11 +362,11 @@ class Participants:
 
         return make
 
-    def _admin(self) -> Make:
+    def _plain(self, kind: type[Admin | Producer], application: Callable[..., Application]) -> Make:
         def make(process: ClientProcess) -> Application:
             own = self._app_stream(process)
-            client = Admin(own, bootstrap=self.bootstrap, client_id=process.host, request_timeout_ms=3000)
-            return AdminApplication(client, self.shared, own, process.host)
+            client = kind(own, bootstrap=self.bootstrap, client_id=process.host, request_timeout_ms=3000)
+            return application(client, self.shared, own, process.host)
 
         return make
 

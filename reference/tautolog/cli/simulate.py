@@ -176,6 +176,8 @@ def simulate(
     if out is not None:
         _make(out)
     if trace is not None:
+        if PROFILES[profile].maintenance:
+            raise Usage(f"--trace: traces cannot describe the compaction and the snapshots of the profile {profile}")
         _make(trace, "--trace")
     totals = Totals()
     results: list[dict[str, Any]] = []

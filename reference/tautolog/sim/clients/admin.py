@@ -12,6 +12,11 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
+from tautolog.core.messages.alter_partition_reassignments import (
+    AlterPartitionReassignmentsRequest,
+    ReassignablePartition,
+    ReassignableTopic,
+)
 from tautolog.core.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tautolog.core.messages.delete_groups import DeleteGroupsRequest
@@ -30,7 +35,7 @@ from tautolog.sim.clients.link import Address, Build, Failure, Outcome
 from tautolog.sim.clients.protocol import TopicPartition
 
 LIST_OFFSETS, METADATA, CREATE_TOPICS, DELETE_TOPICS, DELETE_RECORDS = 2, 3, 19, 20, 21
-CREATE_PARTITIONS, DELETE_GROUPS, ALTER_CONFIGS = 37, 42, 44
+CREATE_PARTITIONS, DELETE_GROUPS, ALTER_CONFIGS, REASSIGN = 37, 42, 44, 45
 TOPIC: Final = 2
 """The resource type of topics in config requests."""
 SET, DELETE = 0, 1
@@ -108,6 +113,16 @@ class Admin(ClusterClient):
         return self._ask(
             now, "create_partitions", CREATE_PARTITIONS, lambda _: body, lambda it: (it.results[0].error_code, None)
         )
+
+    def reassign(self, now: Instant, partition: TopicPartition, replicas: list[int] | None) -> int:
+        """Start to move a partition to these brokers. None cancels a move."""
+        topic = ReassignableTopic(partition[0], [ReassignablePartition(partition[1], replicas)])
+        body = AlterPartitionReassignmentsRequest(30_000, topics=[topic])
+
+        def read(answer: Any) -> tuple[int, Any]:
+            return answer.error_code or answer.responses[0].partitions[0].error_code, None
+
+        return self._ask(now, "reassign", REASSIGN, lambda _: body, read)
 
     def describe_topic(self, now: Instant, name: str) -> int:
         """Describe a topic. The answer is a `Description`."""

@@ -51,6 +51,7 @@ SPOKEN: Final[Mapping[int, tuple[int, int]]] = {
     37: (0, 3),  # CreatePartitions
     42: (0, 2),  # DeleteGroups
     44: (0, 1),  # IncrementalAlterConfigs
+    45: (0, 1),  # AlterPartitionReassignments
     68: (1, 1),  # ConsumerGroupHeartbeat: from version 1 the client chooses its member id
     76: (1, 1),  # ShareGroupHeartbeat
     78: (2, 2),  # ShareFetch

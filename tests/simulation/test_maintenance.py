@@ -1,0 +1,45 @@
+"""Reassignments, retention, compaction and snapshots in a cluster with faults."""
+
+from __future__ import annotations
+
+from unittest import mock
+
+import attrs
+import pytest
+
+from tautolog.campaign.profiles import PROFILES
+from tautolog.campaign.run import run_seed
+from tautolog.core.log.log import Log
+from tautolog.core.quorum.log import MetadataLog
+from tautolog_checkers import Outcome
+
+
+def failures(profile, seeds):
+    results = (run_seed(seed, profile) for seed in seeds)
+    return [(result.seed, result.verdict.reason) for result in results if result.outcome is not Outcome.HOLDS]
+
+
+def test_runs_hold_and_do_each_kind_of_maintenance(monkeypatch):
+    spies = {}
+    for owner, name in [(Log, "abandon"), (Log, "restart_at"), (Log, "_replace"), (MetadataLog, "install")]:
+        spies[name] = mock.create_autospec(getattr(owner, name), side_effect=getattr(owner, name))
+        monkeypatch.setattr(owner, name, spies[name])
+    for seed in range(30):
+        assert failures(PROFILES["maintenance"], [seed]) == []
+        if all(spy.called for spy in spies.values()):
+            break
+    assert [name for name, spy in spies.items() if not spy.called] == []
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("first", range(0, 1000, 50))
+def test_thousand_seeds_hold(first):
+    assert failures(PROFILES["maintenance"], range(first, first + 50)) == []
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("name", ["transactions", "share-groups"])
+@pytest.mark.parametrize("first", range(0, 200, 25))
+def test_other_workloads_hold_during_maintenance(name, first):
+    profile = attrs.evolve(PROFILES[name], brokers=4, seconds=8, maintenance=True)
+    assert failures(profile, range(first, first + 25)) == []
