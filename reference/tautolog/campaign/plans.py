@@ -28,6 +28,7 @@ from tautolog_checkers import Outcome
 
 KNOWN_BUGS: Final = Path(__file__).with_name("known_bugs")
 """The folder with the plans of known bugs. The name of each file is the protection that the plan switches off."""
+SETTINGS: Final = ("fsync", "constant", "tautolog", "configs", "models", "members")
 MODELS: Final = ("quorum", "replication-elr", "groups")
 """The models that a plan can name."""
 MEMBER_OPTIONS: Final = {"instance_id": (str, NoneType), "session_timeout_ms": (int,), "max_poll_interval_ms": (int,)}
@@ -46,6 +47,9 @@ def run_plan(plan: Plan, watch: Watch | None = None) -> Result:
         raise PlanError("belongs to a simulated test; run it with `pytest --sim-plan`")
     if work.get("profile") not in list(PROFILES):
         raise PlanError(f"has an unknown profile: {work.get('profile')}")
+    unknown = plan.settings.keys() - SETTINGS
+    if unknown:
+        raise PlanError(f"has an unknown setting: {min(unknown)}")
     if fsync not in list(Fsync):
         raise PlanError(f"has a wrong setting 'fsync': {fsync}")
     if not isinstance(constant, list) or any(name not in STREAMS for name in constant):

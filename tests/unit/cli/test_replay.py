@@ -65,6 +65,7 @@ def test_replay_says_what_differs(violated, run):
         ({"workload": {"test": "tests/test_x.py::test_x"}}, "belongs to a simulated test"),
         ({"workload": {"profile": "none"}}, "has an unknown profile: none"),
         ({"workload": {"profile": "calm", "brokers": 0}}, "has a workload with a wrong 'brokers': 0"),
+        ({"settings": {"config": {}}}, "has an unknown setting: config"),
         ({"settings": {}}, "has a wrong setting 'fsync': None"),
         ({"settings": {"fsync": "never"}}, "has a wrong setting 'constant': None"),
         ({"settings": {"fsync": "never", "constant": [], "configs": {"x": "1"}}}, "Unknown broker config name: x"),
