@@ -7,16 +7,10 @@ from unittest import mock
 import attrs
 import pytest
 
+from support.traces import failures
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import run_seed
 from tautolog.core.log.log import Log
 from tautolog.core.quorum.log import MetadataLog
-from tautolog_checkers import Outcome
-
-
-def failures(profile, seeds):
-    results = (run_seed(seed, profile) for seed in seeds)
-    return [(result.seed, result.verdict.reason) for result in results if result.outcome is not Outcome.HOLDS]
 
 
 def test_runs_hold_and_do_each_kind_of_maintenance(monkeypatch):
@@ -41,5 +35,5 @@ def test_thousand_seeds_hold(first):
 @pytest.mark.parametrize("name", ["transactions", "share-groups"])
 @pytest.mark.parametrize("first", range(0, 200, 25))
 def test_other_workloads_hold_during_maintenance(name, first):
-    profile = attrs.evolve(PROFILES[name], brokers=4, seconds=8, maintenance=True)
+    profile = attrs.evolve(PROFILES[name], brokers=4, seconds=8, maintenance=True, traceable=False)
     assert failures(profile, range(first, first + 25)) == []

@@ -19,7 +19,7 @@ def failures(profile, seeds):
     """Run these seeds. Return the failed runs, and the wrong steps in their traces."""
     found = []
     for seed in seeds:
-        result = run_seed(seed, profile, traced=True)
+        result = run_seed(seed, profile, traced=profile.traceable)
         if result.outcome is not Outcome.HOLDS:
             found.append(f"seed {seed}: {result.verdict.reason}")
         for model, trace in result.traces.items():

@@ -210,6 +210,8 @@ class ReadingHabits:
     rewind_ppm: int = 10_000
     slow_ppm: int = 5_000
     slow_most_ms: int = 12_000
+    generations: bool = True
+    """Whether the group is a classic group all the time."""
     commit_first: bool = False
     """Whether the application commits records before it has polled them. This is a mistake that the checkers must find."""
 
@@ -439,9 +441,7 @@ class MemberApplication(ReadingApplication):
 
     def _group_of(self, event: Committing | Committed | Assigned) -> dict[str, Any]:
         """Return the group of an event. Only classic groups have generations that a checker can compare."""
-        membership = self.client.membership
-        assert membership is not None
-        return {"group": self.group, "generation": event.generation} if membership.numbered else {"group": self.group}
+        return {"group": self.group} | ({"generation": event.generation} if self.habits.generations else {})
 
     def _look(self) -> None:
         for event in self.client.take_events():

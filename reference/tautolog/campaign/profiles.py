@@ -45,11 +45,13 @@ class Profile:
     transactions: bool = False
     """Whether some clients use transactions. Then all consumers read only committed records."""
     group_protocol: str = "classic"
-    """The protocol of the groups: `classic`, `consumer` (KIP-848), `share` (KIP-932) or `streams` (KIP-1071)."""
+    """The protocol of the groups: `classic`, `consumer` (KIP-848), `mixed` (both), `share` (KIP-932) or `streams` (KIP-1071)."""
     small: bool = False
     """Whether the only clients are a producer and one small group, which send and poll about twice a second."""
     maintenance: bool = False
     """Whether partitions move between the brokers, and the brokers maintain their logs several times a second."""
+    traceable: bool = True
+    """Whether the traces of the models can describe the runs."""
     victims: str = ""
     """Faults strike only clients whose names begin with this text."""
 
@@ -108,6 +110,7 @@ PROFILES: Final = {
             seconds=10,
             small=True,
             maintenance=True,
+            traceable=False,
         ),
         Profile(
             "transactions",
@@ -125,6 +128,18 @@ PROFILES: Final = {
             brokers=3,
             seconds=10,
             group_protocol="consumer",
+        ),
+        Profile(
+            "mixed-groups",
+            "three brokers; at each start, a member chooses the classic protocol or that of KIP-848; all faults",
+            (*_ALL, "rolling-restart"),
+            POWER + SYNC,
+            brokers=3,
+            group_protocol="mixed",
+            small=True,
+            certain=("client-kill",) * 6,
+            victims="group-",
+            traceable=False,
         ),
         Profile(
             "share-groups",

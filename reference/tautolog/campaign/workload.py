@@ -119,6 +119,7 @@ class Participants:
         if protocol == "streams":
             settings["num.standby.replicas"] = str(stream.below(3))
             settings["initial.rebalance.delay.ms"] = str(stream.pick([0, 3000]))
+        protocol = "consumer" if protocol == "mixed" else protocol
         return {f"group.{protocol}.{name}": value for name, value in settings.items()}
 
     # clients
@@ -304,6 +305,7 @@ class Participants:
             commit_ppm=stream.pick([200_000, 700_000, 1_000_000]),
             rewind_ppm=stream.pick([0, 10_000]),
             slow_ppm=stream.pick([0, 0, 15_000]),
+            generations=self.profile.group_protocol == "classic",
             commit_first=self.profile.commit_first,
         )
 
@@ -325,7 +327,7 @@ class Participants:
             "api_timeout_ms": stream.between(3000, 15_000),
         }
         protocol = self.profile.group_protocol
-        members = (3 if protocol == "streams" else 2) if self.profile.small else stream.between(1, 3)
+        members = (3 if protocol in {"streams", "mixed"} else 2) if self.profile.small else stream.between(1, 3)
         names = [f"{group_id}-member-{number + 1}" for number in range(members)]
         names += [name for name in self._fixed if name.startswith(f"{group_id}-") and name not in names]
         for number, name in enumerate(names):
@@ -341,7 +343,10 @@ class Participants:
 
         def make(process: ClientProcess) -> Application:
             own = self._app_stream(process)
-            client = Consumer(own, bootstrap=self.bootstrap, client_id=process.host, **options)
+            chosen = dict(options)
+            if self.profile.group_protocol == "mixed":
+                chosen["group_protocol"] = own.pick(["classic", "consumer"])
+            client = Consumer(own, bootstrap=self.bootstrap, client_id=process.host, **chosen)
             return MemberApplication(client, self.shared, own, process.host, habits)
 
         return make

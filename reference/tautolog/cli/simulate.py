@@ -176,8 +176,8 @@ def simulate(
     if out is not None:
         _make(out)
     if trace is not None:
-        if PROFILES[profile].maintenance:
-            raise Usage(f"--trace: traces cannot describe the compaction and the snapshots of the profile {profile}")
+        if not PROFILES[profile].traceable:
+            raise Usage(f"--trace: the profile {profile} has steps that traces cannot describe; choose another one")
         _make(trace, "--trace")
     totals = Totals()
     results: list[dict[str, Any]] = []

@@ -1,0 +1,43 @@
+"""A group changes between the classic protocol and that of KIP-848, in a cluster with faults."""
+
+from __future__ import annotations
+
+import pytest
+
+from support.traces import failures
+from tautolog.campaign.profiles import PROFILES
+from tautolog.campaign.run import Run
+from tautolog.campaign.steps import after_each_step
+from tautolog.core.broker import Broker
+from tautolog.net.node import Fsync
+from tautolog.sim.choices import Seeded
+from tautolog_checkers import Outcome
+
+PROFILE = PROFILES["mixed-groups"]
+
+
+def test_runs_hold_while_a_group_with_members_changes_in_both_directions():
+    changes = set()
+
+    def make_broker(*arguments, **options):
+        broker, before = Broker(*arguments, **options), None
+
+        def observe(_):
+            nonlocal before
+            group = broker.groups.groups.get("group-1")
+            now = group.type if group is not None and group.members else None
+            changes.add((before, now))
+            before = now
+
+        after_each_step(broker, observe)
+        return broker
+
+    for seed in range(6):
+        assert Run(Seeded(seed), PROFILE, Fsync.ALWAYS, make_broker=make_broker).execute().outcome is Outcome.HOLDS
+    assert {("classic", "consumer"), ("consumer", "classic")} <= changes
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("first", range(0, 1000, 50))
+def test_thousand_seeds_hold(first):
+    assert failures(PROFILE, range(first, first + 50)) == []
