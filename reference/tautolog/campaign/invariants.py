@@ -150,6 +150,8 @@ class Invariants:
             if partition.leads:
                 term = partition.topic_id, partition.index, partition.leader_epoch
                 self._one_leader_in_each_epoch(term, broker.node_id, f"{partition.topic}-{partition.index}")
+            if len(partition.replicas) == 1:
+                continue  # its high watermark passes records before their sync, and only the answers wait
             _, epoch, start = before or (-1, -1, 0)
             if epoch != partition.leader_epoch or partition.high_watermark < start:
                 start = 0  # the log may have been truncated

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from support.cluster_world import ClusterWorld
+from tautolog.core.controller import elections
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -18,6 +19,7 @@ from tautolog.core.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
 )
 from tautolog.core.messages.vote import VoteRequest, VoteRequestPartitionData, VoteRequestTopicData
+from tautolog.core.metadata.image import Partition
 from tautolog.core.metadata.records import FeatureLevelRecord, ProducerIdsRecord
 from tautolog.core.node import CONTROLLERS, Left, Peer, Request
 from tautolog.core.ports import StorageError, StorageFull
@@ -276,3 +278,23 @@ def test_controller_with_a_full_disk_resigns(monkeypatch):
     assert full.broker.controller.write([ProducerIdsRecord(1, 0, 1000)]) is not None
     assert world.run(1000, lambda: world.controller() not in {None, full})
     world.create("orders")
+
+
+def test_last_replica_leads_again_after_a_reassignment_during_its_shutdown():
+    """A broker that shuts down cannot be elected. So the partition loses its leader first, and its in-sync replica later."""
+    partition = Partition([2, 1], [1], -1, 1, 1)
+    fenced = elections.elect(partition, elections.Rules(lambda _: False, 2), isr=[])
+    assert elections.change_record(bytes(16), 0, partition, fenced).last_known_elr == [1]
+
+
+def test_cancelled_reassignment_does_not_delete_the_last_leader():
+    world = ClusterWorld(3, min_insync_replicas=1).start()
+    world.create("orders", factor=1)
+    old = state(world).leader
+    new, dead = [node for node in world.processes if node != old]
+    controller = world.controller()
+    partition = controller.broker.controller.image.partition("orders", 0)
+    # the new replica has led, and is not eligible after a power cut
+    partition.replicas, partition.adding, partition.removing = [new, dead, old], [new, dead], [old]
+    partition.leader, partition.isr, partition.last_known_elr = -1, [], [new]
+    assert reassign(world, controller.node_id, None).error_code == ErrorCode.INVALID_REPLICA_ASSIGNMENT

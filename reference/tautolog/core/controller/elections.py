@@ -110,10 +110,11 @@ def change_record(
     new_epoch = replicas is not None and not set(partition.replicas) <= set(replicas)
     if outcome.leader != NO_LEADER:
         last_known = []
-    elif not outcome.isr and partition.leader != NO_LEADER:
-        last_known = [partition.leader]
-    else:
+    elif outcome.isr:
         last_known = partition.last_known_elr
+    else:  # the last leader; after a reassignment, it can be another replica that had all committed records
+        known = [partition.leader, *partition.isr, *partition.last_known_elr, *outcome.elr]
+        last_known = [node for node in known if node in (replicas or partition.replicas)][:1]
     record = PartitionChangeRecord(
         index,
         topic_id,

@@ -224,7 +224,8 @@ class Partitions:
         removing: list[int],
     ) -> Refusal | None:
         outcome = elections.elect(partition, self._brokers.rules(topic), replicas=replicas)
-        if (partition.isr or partition.elr) and not (outcome.isr or outcome.elr):
+        complete = {*partition.isr, *partition.elr} or set(partition.last_known_elr)
+        if complete and complete.isdisjoint(replicas) and not outcome.isr:
             text = f"None of the replicas {replicas} of {topic.name}-{index} has all records: that would be an unclean election."
             return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, text)
         change = elections.change_record(
