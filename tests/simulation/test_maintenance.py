@@ -25,6 +25,11 @@ def test_runs_hold_and_do_each_kind_of_maintenance(monkeypatch):
     assert [name for name, spy in spies.items() if not spy.called] == []
 
 
+def test_seeds_that_once_failed_hold():
+    """Unsynced records of a single replica, a reassignment during a shutdown, and a paused former controller."""
+    assert failures(PROFILES["maintenance"], [308, 330, 523]) == []
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize("first", range(0, 1000, 50))
 def test_thousand_seeds_hold(first):

@@ -102,6 +102,7 @@ class Invariants:
         self._metadata: dict[int, int] = {}
         """Offsets below which the metadata is committed, each with the epoch of the last record before it."""
         self._checked: dict[int, Checked] = {}
+        self._controller_epoch = 0
 
     def check(self, brokers: Iterable[tuple[Broker, SimDisk]]) -> None:
         """Check the running brokers with their disks. Raises `BrokenInvariant`."""
@@ -192,9 +193,10 @@ class Invariants:
 
     def _replicas_have_committed_records(self, running: dict[int, Broker]) -> None:
         controllers = [broker for broker in running.values() if broker.quorum.leader is not None]
-        if not controllers:
-            return
-        image = max(controllers, key=lambda broker: broker.quorum.epoch).controller.image
+        latest = max(controllers, key=lambda broker: broker.quorum.epoch, default=None)
+        if latest is None or latest.quorum.epoch < self._controller_epoch:
+            return  # a paused controller does not know that it was replaced
+        self._controller_epoch, image = latest.quorum.epoch, latest.controller.image
         all_fenced = {node_id for node_id, known in image.brokers.items() if known.fenced}
         for (topic_id, index), committed in self._committed.items():
             topic = image.by_id.get(topic_id)
