@@ -6,12 +6,16 @@ import pytest
 
 from support.cluster_world import ClusterWorld
 from support.share_members import GROUP, acquired
+from tautolog.core.configs.definitions import Resource
+from tautolog.core.messages import alter_partition_reassignments as moving
+from tautolog.core.messages import incremental_alter_configs as configuring
 from tautolog.core.messages import initialize_share_group_state as initializing
 from tautolog.core.messages import share_acknowledge as acknowledging
 from tautolog.core.messages import share_fetch as fetching
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.share.batches import name_of
+from tautolog.core.share.leader import ShareLeader
 
 ACCEPT = 1
 
@@ -55,7 +59,7 @@ class Member:
         return True
 
 
-def group_of(world):
+def group_of(world, start_offset=0):
     """Create the topic and the state of the group."""
     world.create("orders")
     topic_id = world.processes[1].broker.image.topics["orders"].topic_id
@@ -63,7 +67,7 @@ def group_of(world):
     world.ask(1, 10, 6, FindCoordinatorRequest(key_type=2, coordinator_keys=[name]))
     assert world.run(3000, lambda: world.leader(SHARE_STATE_TOPIC, 0) > 0)
     world.run(200)
-    state = initializing.InitializeStateData(topic_id, [initializing.PartitionData(0, 0, 0)])
+    state = initializing.InitializeStateData(topic_id, [initializing.PartitionData(0, 0, start_offset)])
     answer = world.ask(
         world.leader(SHARE_STATE_TOPIC, 0), 83, 0, initializing.InitializeShareGroupStateRequest(GROUP, [state])
     )
@@ -94,3 +98,24 @@ def test_confirmed_records_are_not_delivered_again_when_brokers_fail(seed):
         if len(before) == 20:
             break
     assert sorted(offset for one in members for offset in one.confirmed) == list(range(20))
+
+
+def test_removed_replica_does_not_choose_the_start_offset():
+    world = ClusterWorld(1, share_coordinator_state_topic_num_partitions=1).start()
+    group_of(world, start_offset=-1)
+    config = configuring.AlterableConfig("share.auto.offset.reset", 0, "by_duration:PT1H")
+    resource = configuring.AlterConfigsResource(Resource.GROUP, GROUP, [config])
+    world.ask(1, 44, 1, configuring.IncrementalAlterConfigsRequest([resource]))
+    old, late = world.processes[world.leader("orders", 0)], []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ShareLeader, "_loaded", lambda *arguments: late.append(arguments))
+        assert not Member(world, "a").round()
+    others = [node for node in world.processes if node != old.node_id]
+    target = moving.ReassignableTopic("orders", [moving.ReassignablePartition(0, others)])
+    world.ask(1, 45, 1, moving.AlterPartitionReassignmentsRequest(topics=[target]))
+    assert world.run(1000, lambda: old.broker.replicas.get("orders", 0) is None)
+    old.step(lambda _: ShareLeader._loaded(*late[0]))
+    world.run(100)
+    member = Member(world, "b")
+    member.round()
+    assert member.seen == [0, 1, 2]

@@ -167,6 +167,8 @@ class ShareLeader:
         if isinstance(state, ErrorCode):
             fenced = state is ErrorCode.FENCED_LEADER_EPOCH
             shared.error = ErrorCode.NOT_LEADER_OR_FOLLOWER if fenced else ErrorCode.UNKNOWN_SERVER_ERROR
+        elif state.start_offset == NO_OFFSET and not shared.current:  # the log may be deleted or truncated
+            shared.error = ErrorCode.NOT_LEADER_OR_FOLLOWER
         elif state.start_offset == NO_OFFSET:
             # It is stored before the first fetch. Otherwise the next leader could choose a later one, and records would be lost.
             try:
