@@ -107,7 +107,7 @@ OTHERS: dict[str, list[Other]] = {
         Other("Fetch, at the size limit", "ends with a whole batch", "cuts the last batch, and clients drop the rest"),
         Other(
             "The disk is full",
-            "writes fail and reads work; the broker keeps its partitions, and stops at the next election of a controller",
+            "writes fail and reads work; the broker keeps its partitions, and stops when another node starts an election",
             "the broker stops",
         ),
     ],

@@ -298,3 +298,20 @@ def test_cancelled_reassignment_does_not_delete_the_last_leader():
     partition.replicas, partition.adding, partition.removing = [new, dead, old], [new, dead], [old]
     partition.leader, partition.isr, partition.last_known_elr = -1, [], [new]
     assert reassign(world, controller.node_id, None).error_code == ErrorCode.INVALID_REPLICA_ASSIGNMENT
+
+
+def test_cluster_waits_for_space_if_all_disks_are_full(monkeypatch):
+    world = ClusterWorld(1).start()
+    epoch = world.controller().broker.quorum.epoch
+
+    def refuse(*_):
+        raise StorageFull("no space")
+
+    with monkeypatch.context() as patch:
+        patch.setattr("tautolog.sim.disk.SimDisk.append", refuse)
+        patch.setattr("tautolog.sim.disk.SimDisk.replace", refuse)
+        assert world.controller().broker.controller.write([ProducerIdsRecord(1, 0, 1000)]) is not None
+        world.run(10_000)
+        assert {process.broker.quorum.epoch for process in world.processes.values()} == {epoch}
+    assert world.run(10_000, world.controller)
+    world.create("orders")

@@ -154,12 +154,13 @@ class Member(ABC):
         Answers that depend on them are sent after the next sync. The leader of a known epoch is not written, because the next request
         would wait for that sync. A voter that restarts finds the leader again, and its vote prevents a second one in the same epoch.
         """
-        before, self.election = self.election, election
+        before = self.election
         changed = election._replace(leader_id=before.leader_id) != before
         if Protection.QUORUM_NO_EPOCH_RESUME in self.without:
             changed = election != before
         if changed and Protection.QUORUM_VOTE_PERSISTED not in self.without:
             state.save(self.runtime.storage, election)
+        self.election = election
 
     def enter(self, epoch: int, leader_id: int = NOBODY) -> None:
         """Enter this epoch with this leader. A vote in the same epoch stays."""

@@ -49,7 +49,7 @@ from tautolog.core.messages.fetch_snapshot import (
 )
 from tautolog.core.messages.vote import VoteRequest
 from tautolog.core.node import Durable, Token
-from tautolog.core.ports import StorageError
+from tautolog.core.ports import StorageError, StorageFull
 from tautolog.core.protections import Protection
 from tautolog.core.quorum import state
 from tautolog.core.quorum.answers import fetched
@@ -131,7 +131,7 @@ class Quorum(Member):
         self.log.close()
 
     def end_epoch(self) -> None:
-        """Prepare for a stop: if this node is the leader, another voter should replace it immediately."""
+        """If this node is the leader, another voter should replace it immediately."""
         if isinstance(self.role, Leader) and len(self.voters) > 1:
             self.role.end_epoch()
             self.resign()
@@ -202,10 +202,18 @@ class Quorum(Member):
         granted: frozenset[int] = frozenset()
         if Protection.QUORUM_COUNT_VOTES_OF_EPOCH in self.without and isinstance(self.role, Election):
             granted = self.role.granted
-        if Protection.QUORUM_VOTE_FOR_ITSELF in self.without:
-            self.save(ElectionState(epoch))
-        else:
-            self.save(ElectionState(epoch, NOBODY, self.node_id, self.directory_id))
+        try:
+            if Protection.QUORUM_VOTE_FOR_ITSELF in self.without:
+                self.save(ElectionState(epoch))
+            else:
+                self.save(ElectionState(epoch, NOBODY, self.node_id, self.directory_id))
+        except StorageFull as error:
+            if len(self.voters) == 1:
+                raise
+            # The voters may share one disk. If each candidate stopped, the cluster could not even serve reads.
+            self.runtime.report("error", f"this node cannot become the controller: {error}")
+            self.resign()
+            return
         role = Election(self, self._attempts, pre_vote=False, granted=granted)
         self._become(role)
         role.start()
@@ -219,7 +227,7 @@ class Quorum(Member):
         role.start()
 
     def resign(self) -> None:
-        """Stop being the leader, and wait for a leader in a later epoch."""
+        """Stop being the leader or a candidate, and wait for a leader in a later epoch."""
         self.enter(self.epoch)
         role = Follower(self)
         self._become(role)
