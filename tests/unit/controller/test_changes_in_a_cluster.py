@@ -315,3 +315,21 @@ def test_cluster_waits_for_space_if_all_disks_are_full(monkeypatch):
         assert {process.broker.quorum.epoch for process in world.processes.values()} == {epoch}
     assert world.run(10_000, world.controller)
     world.create("orders")
+
+
+def test_late_answer_to_a_proposal_does_not_make_a_deleted_replica_a_leader():
+    world = ClusterWorld(1).start()
+    world.create("orders")
+    leader = world.processes[state(world).leader]
+    partition = leader.broker.replicas.get("orders", 0)
+    follower = next(one for one in world.processes.values() if one not in {leader, world.controller()})
+    follower.kill()
+    assert world.run(6000, lambda: len(partition.isr) == 2)
+    changes, late = leader.broker.replicas.replication._isr_changes, []
+    answered, changes._answered = changes._answered, lambda *arguments: late.append(arguments)
+    leader.broker.replicas._update = lambda *_: None  # a snapshot has only the deletion, and not the new state
+    follower.start()
+    assert world.run(6000, lambda: late)
+    leader.step(lambda _: leader.broker.replicas._delete("orders", 0))
+    leader.step(lambda _: answered(*late[0]))
+    assert not partition.leads

@@ -149,7 +149,7 @@ class IsrChanges:
         state = image.Partition(
             list(partition.replicas), data.isr, data.leader_id, data.leader_epoch, data.partition_epoch
         )
-        if data.leader_epoch == partition.leader_epoch:
+        if partition.leads and data.leader_epoch == partition.leader_epoch:
             partition.update(state, self._runtime.now, self._runtime.without)
             self.look(partition)
 
