@@ -14,6 +14,7 @@ from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest,
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Disconnect, Peer, Reply, Report, Request, Synced
 from tautolog.core.partition.fetches import Fetches
+from tautolog.core.partition.refused import RefusedBatches
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.ports import Instant
 from tautolog.core.quotas import Quotas
@@ -52,6 +53,7 @@ class SmallBroker(Runtime):
         self.metadata = Metadata()
         self.replicas = Replicas(self, self.metadata, self.config, None, node_id=self.node_id)
         self.quotas = Quotas(self, self.metadata, self.config)
+        self.refused_batches = RefusedBatches()
         self.fetches = Fetches(self, self.metadata, self.config, self.replicas, self.quotas)
         self.metadata.subscribe(self.replicas.changed)
         self.controller = Topics(self.metadata, self.node_id, self.endpoint, self.chance.uuid)

@@ -27,6 +27,7 @@ from tautolog.core.metadata.listed import Listed
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import CONTROLLERS, Answer, Disconnect, Durable, Failure, FailureKind, Outcome, Peer, Request
 from tautolog.core.partition.fetches import Fetches
+from tautolog.core.partition.refused import RefusedBatches
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.ports import Chance, Storage
 from tautolog.core.producer_ids import ProducerIds
@@ -120,6 +121,7 @@ class Services(Runtime):
         others = BrokerChannel(self, self.metadata, local, node_id)
         self.groups = GroupCoordinator(self, self.metadata, config, self.replicas, others, self.topic_creation)
         self.producer_ids = ProducerIds(self.channel, self.lifecycle, node_id)
+        self.refused_batches = RefusedBatches()
         self.verification = Verification(self, self.metadata, self.replicas, others)
         self.transactions = TransactionCoordinator(
             self, self.metadata, config, self.replicas, others, self.producer_ids

@@ -54,7 +54,8 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
         for place, later in dict(_transactional(broker, request)).items():
             if place not in unknown and not _is_open(broker, place, later):  # it has changed in the meantime
                 errors[place] = ErrorCode.NOT_ENOUGH_REPLICAS
-            if not broker.verification.in_order(place, later, refused=place in errors, adds=adds):
+            known = later.producer_id in broker.replicas.partitions[place].log.producers.producers
+            if adds and not known and later.base_sequence > 0:  # each transaction begins with sequence number 0
                 errors.setdefault(place, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
         then(_for_client(errors, request.version))
 

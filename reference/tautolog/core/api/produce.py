@@ -74,8 +74,7 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
     by_id = request.version >= _IDS_SINCE
     whole = _refusal_of_all(body)
     wary = bool(whole) or request.version < _ZSTD_SINCE or not -1 <= body.acks <= 1
-    partitions = broker.replicas.partitions
-    now = broker.now
+    partitions, earlier, now = broker.replicas.partitions, broker.refused_batches, broker.now
     all_replicas = body.acks == ALL
     touched: list[Partition] = []
     uncommitted: list[tuple[Partition, int, int]] = []
@@ -83,8 +82,7 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
     topics = []
     refused = False
     for topic in body.topic_data:
-        name = topic.name
-        unknown = ErrorCode.NONE
+        name, unknown = topic.name, ErrorCode.NONE
         if by_id:
             known = broker.image.by_id.get(topic.topic_id)
             if known is None:
@@ -105,6 +103,8 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
                 appended = not_in_transaction(outside[name, data.index])
             elif all_replicas and not partition.has_quorum():
                 appended = Appended(ErrorCode.NOT_ENOUGH_REPLICAS, log_start_offset=partition.log.start_offset)
+            elif earlier.first and not earlier.admit(topic, data, partition, now.monotonic_ms):
+                appended = Appended(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, log_start_offset=partition.log.start_offset)
             else:
                 appended = partition.append(data.records, now)
                 touched.append(partition)
@@ -114,7 +114,9 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
                     traffic.messages_in += appended.end_offset - appended.base_offset
                 if all_replicas and appended.end_offset > partition.high_watermark:
                     uncommitted.append((partition, appended.end_offset, len(answers)))
-            refused = refused or appended.error != 0
+            if appended.error:
+                refused = True
+                earlier.add(topic, data, appended.error, now.monotonic_ms)
             answers.append(_answer(data.index, appended))
         topics.append(TopicProduceResponse(topic.name, topic.topic_id, answers))
         late += [(partition, end_offset, answers[place]) for partition, end_offset, place in uncommitted]

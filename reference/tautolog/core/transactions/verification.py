@@ -29,7 +29,6 @@ from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Outcome
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.ports import Action
-from tautolog.core.records.batch import Batch
 from tautolog.core.runtime import Runtime
 from tautolog.core.transactions.transaction import Place
 
@@ -39,8 +38,6 @@ TIMEOUT_MS: Final = 1000
 RETRY_MS: Final = 5
 PATIENCE_MS: Final = 100
 """How long the leader asks again while the coordinator is not ready, before the client must try again."""
-MOST_REFUSED: Final = 10_000
-"""The number of refused first batches that a broker remembers."""
 
 _NOT_READY: Final = {
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -79,7 +76,6 @@ class Verification:
         self._channel = channel
         self._waiting: dict[int, list[Action]] = {}
         self._outdated: set[int] = set()
-        self._refused: dict[tuple[Place, int, int, int], int] = {}
 
     def waits(self, producer_id: int, again: Action) -> bool:
         """Return whether a producer waits for an answer. Then `again` is called after it."""
@@ -102,24 +98,6 @@ class Verification:
         """A transaction of this producer has ended here. An answer that is under way may be older (KAFKA-14884)."""
         if producer_id in self._waiting:
             self._outdated.add(producer_id)
-
-    def in_order(self, place: Place, batch: Batch, *, refused: bool, adds: bool) -> bool:
-        """Return False if an earlier batch must come first. `refused` is the result of the question for this one.
-
-        A log accepts any sequence number from an unknown producer. After its second batch, the producer could never repeat the first.
-        """
-        partition = self._replicas.partitions[place]
-        if batch.producer_id in partition.log.producers.producers:
-            return True
-        if adds:
-            return batch.base_sequence <= 0
-        key = place, partition.leader_epoch, batch.producer_id, batch.producer_epoch
-        lowest = min(batch.base_sequence, self._refused.pop(key, batch.base_sequence))
-        if refused or lowest < batch.base_sequence:
-            self._refused[key] = lowest
-            if len(self._refused) > MOST_REFUSED:
-                del self._refused[next(iter(self._refused))]
-        return lowest == batch.base_sequence
 
     def _send(self, question: Question, then: Callable[[Errors], None]) -> None:
         self._outdated.discard(question.producer_id)

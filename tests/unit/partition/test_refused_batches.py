@@ -1,0 +1,46 @@
+"""The second batch of a new producer is not appended before a first one that it must repeat."""
+
+import pytest
+
+from support.whole_broker import WholeBroker
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.core.partition import refused
+from tautolog.core.records.record import build
+
+
+def produce(world, sequence, producer_id=1, epoch=0, topic="orders"):
+    records = build([(None, b"v")], producer_id=producer_id, producer_epoch=epoch, base_sequence=sequence)
+    body = ProduceRequest(None, -1, 1000, [TopicProduceData(topic, partition_data=[PartitionProduceData(0, records)])])
+    return world.ask(body, 9).responses[0].partition_responses[0].error_code
+
+
+@pytest.fixture
+def world():
+    """A broker that has refused two batches, because it did not know their topic yet."""
+    world = WholeBroker()
+    assert produce(world, 0) == produce(world, 1) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    world.controller.create_topic("orders", 1, {})
+    return world
+
+
+def test_later_batches_are_refused_until_the_first_one_comes_again(world):
+    assert produce(world, 2) == produce(world, 1) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+    assert [produce(world, sequence) for sequence in range(3)] == [0, 0, 0]
+    assert not world.broker.refused_batches.first
+
+
+def test_other_producers_and_epochs_can_begin_with_any_sequence_number(world):
+    assert produce(world, 7, producer_id=2) == produce(world, 7, epoch=1) == 0
+
+
+def test_refusal_expires(world):
+    world.monotonic_ms += refused.KEEP_MS
+    assert produce(world, 7) == 0
+
+
+def test_number_of_refusals_is_limited(world, monkeypatch):
+    monkeypatch.setattr(refused, "MOST_BATCHES", 3)
+    for producer_id in range(2, 20):
+        produce(world, 0, producer_id, topic="missing")
+    assert len(world.broker.refused_batches.first) <= 4
