@@ -17,8 +17,6 @@ import click
 from tautolog.cli.config_files import read_settings
 from tautolog.cli.errors import Usage
 from tautolog.core.configs import definitions
-from tautolog.core.errors import ProtocolError
-from tautolog.core.security.scram import LoginError
 from tautolog.net.security.client import ClientSecurity
 from tautolog.net.security.settings import OAUTHBEARER, SettingsError
 
@@ -61,19 +59,17 @@ def split(properties: dict[str, str]) -> tuple[ClientSecurity | None, dict[str, 
 
 
 def try_login(security: ClientSecurity, connection: socket.socket, host: str) -> None:
-    """Use TLS and log in once, because kafka-python does not say why that fails. Raises `OSError` and `LoginError`."""
+    """Use TLS and log in once, because kafka-python does not say why that fails.
+
+    Raises `OSError`, `LoginError`, and `ProtocolError` if the connection ends without an answer.
+    """
     from tautolog.core.messages.api_versions import ApiVersionsRequest
     from tautolog.wire.codec import API_VERSIONS, decode_response, encode_request
 
     def ask(key: int, version: int, body: Any) -> Any:
         connection.sendall(b"".join(encode_request(key, version, 0, "tautolog", body)))
         size = min(int.from_bytes(answers.read(4)), _LARGEST_ANSWER)
-        try:
-            return decode_response(key, version, answers.read(size))[1]
-        except ProtocolError:
-            raise LoginError(
-                f"it does not accept security.protocol={security.protocol.name} from this client"
-            ) from None
+        return decode_response(key, version, answers.read(size))[1]
 
     if security.tls is not None:
         connection = security.tls.wrap_socket(connection, server_hostname=host)

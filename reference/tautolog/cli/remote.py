@@ -26,7 +26,7 @@ import click
 
 from tautolog.cli import client_config
 from tautolog.cli.errors import Usage
-from tautolog.core.errors import ErrorCode
+from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.security.scram import LoginError
 from tautolog.net.security import tls
 from tautolog.net.security.settings import SettingsError
@@ -46,6 +46,8 @@ API_VERSIONS: Final = struct.pack(">ihhih", 10, 18, 0, 1, -1)
 TIMEOUT_SECONDS: Final = 10.0
 """The time for retries after a temporary error, such as a missing coordinator."""
 LIMIT_HINT: Final = "it may also have reached a limit of connections"
+_CLOSED: Final = (ssl.SSLEOFError, ConnectionResetError, BrokenPipeError, ProtocolError)
+"""The peer has closed the connection. The error depends on whether our request arrived before that."""
 
 Result = TypeVar("Result")
 
@@ -272,8 +274,9 @@ class Cluster:
                         client_config.try_login(self.security, connection, host)
                         return f"{host}:{port}"
                     connection.sendall(API_VERSIONS)
-                except (ssl.SSLEOFError, ConnectionResetError, BrokenPipeError):
-                    refusal = f"{host}:{port} closes the connection; check security.protocol; {LIMIT_HINT}"
+                except _CLOSED:
+                    check = "check security.protocol and the certificate of this client"
+                    refusal = f"{host}:{port} closes the connection; {check}; {LIMIT_HINT}"
                     continue
                 except (ssl.SSLError, LoginError, SettingsError) as error:
                     refusal = f"cannot connect to {host}:{port}: {tls.explain(error) if isinstance(error, ssl.SSLError) else error}"

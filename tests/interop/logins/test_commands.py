@@ -1,8 +1,10 @@
 """`--command-config` and `tautolog user`, and clusters whose nodes log in to each other."""
 
 import re
+import socket
 import subprocess
 import sys
+import threading
 
 import pytest
 from click.testing import CliRunner
@@ -136,3 +138,15 @@ def test_limit_of_connections_is_named_as_a_possible_reason(serve, run, monkeypa
     broker = serve({"max.connections.per.ip.overrides": "127.0.0.1:0"})
     config = {"bootstrap.servers": broker.bootstrap, "security.protocol": protocol}
     assert "limit of connections" in run(config, "topic list", code=1)
+
+
+@pytest.mark.parametrize("protocol", ["PLAINTEXT", "SSL"])
+def test_orderly_end_of_a_connection_has_the_same_message_as_a_reset(run, protocol):
+    def read_and_close():
+        with listener.accept()[0] as connection:
+            connection.recv(65536)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=read_and_close, daemon=True).start()
+        config = {"bootstrap.servers": f"127.0.0.1:{listener.getsockname()[1]}", "security.protocol": protocol}
+        assert "closes the connection" in run(config, "topic list", code=1)
