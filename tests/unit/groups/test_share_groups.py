@@ -312,3 +312,24 @@ def test_group_can_be_deleted_if_it_has_missed_the_deletion_of_its_topic():
     world.ask("delete_groups", 2, DeleteGroupsRequest(["g"]))
     pass_time(world, 5000)
     assert "g" not in world.groups.groups
+
+
+@pytest.mark.parametrize("replaced_by", ["a second deletion", "a new leader epoch"])
+def test_repeated_deletion_does_not_remove_the_states_of_a_group_that_was_replaced(replaced_by):
+    world = world_of()
+    member = ShareMember(world, "a", "t")
+    settle(member)
+    member.request(-1)
+    world.others.failing = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+    world.ask("delete_groups", 2, DeleteGroupsRequest(["g"]))
+    world.others.failing = None
+    if replaced_by == "a second deletion":
+        world.ask("delete_groups", 2, DeleteGroupsRequest(["g"]))
+        list(world.wait(0))
+        assert "g" not in world.groups.groups
+    else:
+        world.groups.journal._lead(world.groups.journal.partition("g").index, 1)
+    member = ShareMember(world, "b", "t")
+    member.beat()
+    pass_time(world, 15_000, member)
+    assert len(member.owned) == len(world.others.starts) == 4

@@ -26,7 +26,7 @@ from tautolog.core.protections import Protection
 class ShareGroup(EpochGroup):
     """One group. `without` are the protections that a simulation has switched off."""
 
-    __slots__ = ("deletions", "partitions")
+    __slots__ = ("partitions",)
 
     type: ClassVar = "share"
     records: ClassVar = share_records
@@ -34,8 +34,6 @@ class ShareGroup(EpochGroup):
     def __init__(self, group_id: str, without: frozenset[Protection] = frozenset()) -> None:
         super().__init__(group_id, without)
         self.partitions = SharePartitions()
-        self.deletions = 0
-        """The number of deletions of states that have no answer yet. They would also delete a state that is initialized now."""
 
     def state_name(self) -> str:
         """Return the state; see the table above."""

@@ -119,7 +119,10 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
         self._change(group, member_id, member)
         topics = self._metadata.image.topics
         group.reconcile(member_id, {topics[name].topic_id for name in member.topics if name in topics})
-        missing = set() if group.deletions or (checked and not group.unwritten) else self._missing(group)
+        missing = set() if checked and not group.unwritten else self._missing(group)
+        if self._states.deletes(group.group_id):
+            self._checked.discard(group.group_id)  # a later heartbeat initializes them
+            missing = set()
         if missing:
             group.set_partitions(group.partitions.initialize(missing, self._names(missing)))
         self._write(group)

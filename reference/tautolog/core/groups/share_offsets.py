@@ -145,7 +145,7 @@ class ShareOffsets:
             group = ShareGroup(group_id)
         if not isinstance(group, ShareGroup):
             return group
-        if group.deletions:
+        if self._states.deletes(group_id):
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         return self._heartbeats.initialize(group, starts, then)
 
@@ -161,7 +161,6 @@ class ShareOffsets:
             places |= {(topic_id, index) for index in range(len(by_id[topic_id].partitions))}
 
         def deleted(errors: Errors) -> None:
-            group.deletions -= 1
             results = dict.fromkeys(sorted(topics), ErrorCode.NONE)
             results |= {topic_id: error for (topic_id, _), error in errors.items() if error}
             done = {topic_id for topic_id, error in results.items() if not error}
@@ -171,7 +170,6 @@ class ShareOffsets:
 
         error = self._heartbeats.set_partitions(group, known.delete(topics))
         if not error:
-            group.deletions += 1
             self._states.delete(group.group_id, sorted(places), deleted)
         return error
 

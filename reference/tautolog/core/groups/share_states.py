@@ -37,6 +37,7 @@ class ShareStates:
         self._journal = journal
         self._states = states
         self._topic_creation = topic_creation
+        self._deletions: list[str] = []  # group ids, because a group can be loaded or created again in the meantime
 
     def initialize(
         self, group_id: str, state_epoch: int, starts: Mapping[Place, int], then: Callable[[Errors], None]
@@ -55,7 +56,17 @@ class ShareStates:
         for topic_id, index in places:
             data = deleting.DeleteStateData(topic_id, [deleting.PartitionData(index)])
             bodies[topic_id, index] = deleting.DeleteShareGroupStateRequest(group_id, [data])
-        self._change(DELETE, group_id, bodies, then)
+
+        def deleted(errors: Errors) -> None:
+            self._deletions.remove(group_id)
+            then(errors)
+
+        self._deletions.append(group_id)
+        self._change(DELETE, group_id, bodies, deleted)
+
+    def deletes(self, group_id: str) -> bool:
+        """Whether a deletion for this group has no answer yet. It would also delete a state that is initialized now."""
+        return group_id in self._deletions
 
     def read(self, group_id: str, places: Iterable[Place], then: Callable[[Summaries], None]) -> None:
         """Read the start offsets of share-partitions."""
