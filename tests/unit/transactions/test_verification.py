@@ -50,3 +50,8 @@ def test_unknown_producer_must_begin_with_sequence_zero_in_transaction_version_t
 def test_request_with_two_epochs_opens_no_transaction_that_never_ends(world):
     assert produce(world, 12, batch(0), batch(0, 1, epoch=9)) == [ErrorCode.INVALID_PRODUCER_ID_MAPPING] * 2
     assert produce(world, 12, batch(0, epoch=9), batch(0)) == [ErrorCode.INVALID_PRODUCER_ID_MAPPING] * 2
+
+
+@pytest.mark.parametrize(("sequences", "error"), [((0, 1), 0), ((7, 0), ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)])
+def test_first_of_two_batches_for_a_partition_must_have_sequence_zero(world, sequences, error):
+    assert produce(world, 12, *map(batch, sequences)) == [error] * 2

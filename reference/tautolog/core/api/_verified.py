@@ -51,7 +51,7 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
     question = Question(body.transactional_id or "", batch.producer_id, batch.producer_epoch, unknown, adds)
 
     def answered(errors: Errors) -> None:
-        for place, later in dict(_transactional(broker, request)).items():
+        for place, later in dict(reversed(_transactional(broker, request))).items():  # the first batch of each
             if place not in unknown and not _is_open(broker, place, later):  # it has changed in the meantime
                 errors[place] = ErrorCode.NOT_ENOUGH_REPLICAS
             known = later.producer_id in broker.replicas.partitions[place].log.producers.producers
