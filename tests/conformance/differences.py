@@ -106,7 +106,7 @@ OTHERS: dict[str, list[Other]] = {
         Other("One partition twice in a Produce request", "appends both batches", "appends only the second one"),
         Other(
             "The first batch of a producer gets a temporary error, and the second one is under way",
-            "refuses the second batch until the first one comes again, for at most a minute",
+            "refuses the second batch until the first one comes again, for at most a minute; another broker can still append it",
             "can append the second batch; then the first one is lost (KAFKA-15591)",
         ),
         Other("Fetch, at the size limit", "ends with a whole batch", "cuts the last batch, and clients drop the rest"),
