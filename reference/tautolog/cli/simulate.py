@@ -9,6 +9,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -310,13 +311,18 @@ def _with_progress(results: Iterator[Result], seeds: int, totals: Totals) -> Ite
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
     columns = (BarColumn(), MofNCompleteColumn(), TimeRemainingColumn(), TextColumn("{task.description}"))
-    hidden = not sys.stderr.isatty() or seeds == 1
-    with Progress(*columns, console=Console(stderr=True), transient=True, disable=hidden) as bar:
-        task = bar.add_task("", total=seeds)
-        for result in results:
-            totals.add(result)
-            bar.update(task, advance=1, description=totals.speed)
-            yield result
+    console = Console(stderr=True)
+    shown = sys.stderr.isatty() and console.is_interactive and seeds > 1
+    bar = Progress(*columns, console=console, transient=True, auto_refresh=False)
+    task = bar.add_task("", total=seeds)
+    while True:
+        with bar if shown else nullcontext():  # the bar is erased before the caller prints
+            result = next(results, None)
+        if result is None:
+            return
+        totals.add(result)
+        bar.update(task, advance=1, description=totals.speed)
+        yield result
 
 
 def fields(result: Result, files: dict[str, Path]) -> dict[str, Any]:

@@ -1,8 +1,10 @@
 """A violated run saves its history and a picture. `tautolog check` gives the same verdict for the saved history."""
 
+import io
 import json
 import math
 import re
+import sys
 from contextlib import nullcontext
 
 import attrs
@@ -176,3 +178,21 @@ def test_summary_counts_the_faults_and_the_rare_situations(run):
     assert "\nrare situations: old-generation 2, eligible-leader 1, " in said
     assert said.endswith("\nnot reached: truncation\n")
     assert re.search(r"^2 seeds: 2 holds; 0 simulated seconds in \d+\.\d s, \S+ seeds/s$", said, re.MULTILINE)
+
+
+def test_progress_bar_is_erased_before_each_line(monkeypatch):
+    class Terminal(io.BytesIO):
+        def isatty(self):
+            return True
+
+    terminal = io.TextIOWrapper(Terminal(), encoding="utf-8", write_through=True)
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setattr(executor, "run_seeds", lambda *_: [result(lost=False, seed=seed) for seed in range(3)])
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "stdout", terminal)
+        patch.setattr(sys, "stderr", terminal)
+        simulate.main(["--seeds", "0..2"], standalone_mode=False)
+    written = terminal.buffer.getvalue().decode()
+    assert "2/3" in written
+    erase_line = "\x1b[2K"
+    assert all(f"{erase_line}seed {seed}: holds" in written for seed in range(3))
