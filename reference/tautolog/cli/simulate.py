@@ -8,8 +8,8 @@ import re
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import nullcontext
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -154,11 +154,9 @@ def simulate(
 
     Exit codes: 0 all seeds hold, 1 one is violated, 2 one is unknown.
     """
-    from tautolog.campaign.executor import smaller
     from tautolog.campaign.profiles import PROFILES
     from tautolog.campaign.run import run_seed
     from tautolog.net.node import Fsync
-    from tautolog_checkers import Outcome
 
     if "list" in without:
         _list_protections()
@@ -180,27 +178,50 @@ def simulate(
         if not PROFILES[profile].traceable:
             raise Usage(f"--trace: the profile {profile} has steps that traces cannot describe; choose another one")
         _make(trace, "--trace")
-    totals = Totals()
-    results: list[dict[str, Any]] = []
     run = partial(run_seed, profile=PROFILES[profile], fsync=Fsync(fsync), without=without, traced=trace is not None)
-    for found in _with_progress(_results(wanted, run, jobs, executor, twice=doublecheck), len(wanted), totals):
+    with closing(_results(wanted, run, jobs, executor, twice=doublecheck)) as results:
+        return _report(results, len(wanted), jobs=jobs, without=without, out=out, trace=trace, as_json=as_json)
+
+
+def _report(
+    results: Generator[Result, None, None],
+    seeds: int,
+    *,
+    jobs: int,
+    without: tuple[str, ...],
+    out: Path | None,
+    trace: Path | None,
+    as_json: bool,
+) -> int:
+    """Save and print the results and their totals. Return the exit code."""
+    from tautolog.campaign.executor import smaller
+    from tautolog_checkers import Outcome
+
+    totals = Totals()
+    entries: list[dict[str, Any]] = []
+    for found in _with_progress(results, seeds, totals):
         for model, content in found.traces.items():
             assert trace is not None
             _write(trace / f"{found.seed}-{model}.jsonl", content)
         first = found.outcome is Outcome.VIOLATED and totals.verdicts[Outcome.VIOLATED] == 1
-        result = smaller(found, jobs) if first else found  # the others stay as they are, because this takes time
-        files = _keep(result, out)
-        results.append(fields(result, files))
-        if not as_json:
-            print_result(result, files)
-        if without and result.outcome is Outcome.VIOLATED:
+        if first and without:
+            results.close()  # the campaign ends here, and the shrinking needs the cores
             if not as_json:
                 click.echo(f"found after {totals.seconds:.1f} s")
-            break
+        if first and sys.stderr.isatty():
+            click.echo(f"seed {found.seed} is violated; making its plan smaller takes at most two minutes", err=True)
+        result = smaller(found, jobs) if first else found  # the others stay as they are, because this takes time
+        files = _keep(result, out)
+        entries.append(fields(result, files))
+        if not as_json:
+            print_result(result, files)
     if as_json:
-        click.echo(json.dumps({**totals.as_json(), "seeds": results}, ensure_ascii=False))
+        click.echo(json.dumps({**totals.as_json(), "seeds": entries}, ensure_ascii=False))
     else:
         totals.print()
+        if not totals.verdicts[Outcome.VIOLATED]:
+            for name in without:
+                click.echo(f"no run shows the bug; `tautolog replay {name}` runs faults that show it")
     return (0, 2, 1)[totals.worst]
 
 
@@ -291,7 +312,7 @@ def _write(path: Path, content: bytes) -> None:
 
 def _results(
     seeds: range, run: Callable[[int], Result], jobs: int, executor: str | None, *, twice: bool
-) -> Iterator[Result]:
+) -> Generator[Result, None, None]:
     from tautolog.campaign.dask_cluster import ClusterError
     from tautolog.campaign.executor import run_seeds, run_seeds_twice
 

@@ -8,6 +8,7 @@ import sys
 from contextlib import nullcontext
 
 import attrs
+import click
 import pytest
 from click.testing import CliRunner
 
@@ -196,3 +197,24 @@ def test_progress_bar_is_erased_before_each_line(monkeypatch):
     assert "2/3" in written
     erase_line = "\x1b[2K"
     assert all(f"{erase_line}seed {seed}: holds" in written for seed in range(3))
+
+
+def test_campaign_without_a_fix_stops_its_workers_and_reports_before_it_shrinks(tmp_path, monkeypatch):
+    def run_seeds(*_):
+        try:
+            yield result(lost=True)
+        finally:
+            click.echo("workers stop")
+
+    monkeypatch.setattr(executor, "run_seeds", run_seeds)
+    monkeypatch.setattr(executor, "smaller", lambda failure, _: click.echo("shrinking") or failure)
+    arguments = ["--without", "KIP_101_TRUNCATE_BY_EPOCH", "--out", str(tmp_path)]
+    said = CliRunner().invoke(simulate, arguments, standalone_mode=False).output
+    assert re.match(r"workers stop\nfound after \d+\.\d s\nshrinking\nseed 7: violated", said)
+
+
+def test_campaign_without_a_fix_says_that_no_run_shows_the_bug(run):
+    code, said = run(result(lost=False), "--without", "KIP_101_TRUNCATE_BY_EPOCH")
+    assert code == 0
+    assert said.endswith("`tautolog replay KIP_101_TRUNCATE_BY_EPOCH` runs faults that show it\n")
+    assert "tautolog replay" not in run(result(lost=True), "--without", "KIP_101_TRUNCATE_BY_EPOCH")[1].splitlines()[-1]
