@@ -247,14 +247,12 @@ def _check_protections(without: tuple[str, ...]) -> None:
 
 
 def _default_profile(without: tuple[str, ...]) -> str:
-    """The profile whose clients can meet the bug."""
-    from tautolog_spec.bugs import find_bug
+    """The profile whose clients can meet the bug. The plan of the known bug has such clients."""
+    from tautolog.campaign.plans import known_bug
 
-    bugs = [bug for bug in map(find_bug, without) if bug is not None]
-    if any(bug.model.startswith("transactions") for bug in bugs):
-        return "transactions"
-    if any(bug.model == "share" for bug in bugs):
-        return "share-groups"
+    for plan in map(known_bug, without):
+        if plan is not None and plan.workload["profile"] not in {"default", "cluster"}:
+            return str(plan.workload["profile"])
     return "cluster" if without else "default"
 
 

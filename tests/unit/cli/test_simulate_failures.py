@@ -138,7 +138,15 @@ def test_fix_that_the_broker_does_not_have_is_refused_in_one_sentence(name, prob
 
 
 @pytest.mark.parametrize(
-    ("fix", "profile"), [("KIP_101_TRUNCATE_BY_EPOCH", "cluster"), ("KIP_1228_MARKER_EPOCH", "transactions")]
+    ("fix", "profile"),
+    [
+        ("KIP_101_TRUNCATE_BY_EPOCH", "cluster"),
+        ("GROUP_GENERATION_FENCE", "cluster"),
+        ("KIP_1228_MARKER_EPOCH", "transactions"),
+        ("KAFKA_17796_READ_FENCES", "share-groups"),
+        ("KIP_848_WITHHOLD_UNRELEASED", "consumer-groups"),
+        ("MEMBER_EPOCH_FENCE", "consumer-groups"),
+    ],
 )
 def test_profile_has_the_clients_that_a_bug_needs(fix, profile, monkeypatch):
     runs = []
