@@ -3,6 +3,7 @@
 The `workload` of such a plan names the profile, the number of brokers, the clients and the duration. Its `settings` are `fsync`,
 the random decisions that are `constant`, and the version of Tautolog that made the plan. They can also have `configs`, which replace configs
 of the brokers, `models`: the steps of the brokers must be steps of these models, and `members`: consumer options of members of a group.
+`checksums` do not change the run. They show which entry of a saved plan was edited.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from tautolog_checkers import Outcome
 
 KNOWN_BUGS: Final = Path(__file__).with_name("known_bugs")
 """The folder with the plans of known bugs. The name of each file is the protection that the plan switches off."""
-SETTINGS: Final = ("fsync", "constant", "tautolog", "configs", "models", "members")
+SETTINGS: Final = ("fsync", "constant", "tautolog", "configs", "models", "members", "checksums")
 MODELS: Final = ("quorum", "replication-elr", "groups")
 """The models that a plan can name."""
 MEMBER_OPTIONS: Final = {"instance_id": (str, NoneType), "session_timeout_ms": (int,), "max_poll_interval_ms": (int,)}
@@ -66,6 +67,8 @@ def run_plan(plan: Plan, watch: Watch | None = None) -> Result:
     members = plan.settings.get("members", {})
     if not isinstance(members, dict) or not all(map(_is_member, members.values())):
         raise PlanError(f"has a wrong setting 'members': {members}")
+    if not isinstance(plan.settings.get("checksums", {}), dict):
+        raise PlanError(f"has a wrong setting 'checksums': {plan.settings['checksums']}")
     unknown = set(plan.without) - set(Protection)
     if unknown:
         raise PlanError(f"switches off {min(unknown)}, which the broker does not have")
@@ -93,7 +96,7 @@ def run_plan(plan: Plan, watch: Watch | None = None) -> Result:
     result = run.execute()
     settings = {**plan.settings, "tautolog": __version__}
     ran = attrs.evolve(plan, faults=result.plan.faults, settings=settings, digest=result.digest)
-    return attrs.evolve(result, plan=ran)
+    return attrs.evolve(result, plan=ran.with_checksums())
 
 
 def _is_member(options: Any) -> bool:
@@ -121,8 +124,14 @@ def differences(plan: Plan, again: Plan) -> list[str]:
     """The reasons why the run of a plan is another run than before. Empty if it is the same run."""
     if plan.digest == again.digest:
         return []
+    if not plan.digest:
+        return ["the plan has no digest"]
     found = [f"{name} is switched on" for name in plan.without if name not in again.without]
     version = plan.settings.get("tautolog")
     if version != __version__:
         found.append(f"the version of Tautolog is {__version__}, and was {version}")
-    return found or ["the plan was edited, or the code of Tautolog has changed"]
+    edited = plan.edited()
+    if edited is None:
+        return found or ["the plan was edited, or the code of Tautolog has changed"]
+    found += [f"{name!r} was edited" for name in edited]
+    return found or ["the plan was not edited, so the code of Tautolog has changed"]

@@ -402,7 +402,7 @@ class Run:
                     "clients": [process.host for process in self.participants.clients],
                 },
                 digest=digest,
-            ),
+            ).with_checksums(),
             traces={} if self._traces is None else self._traces.files(share=self._share.document()),
         )
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import re
+import zlib
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -54,6 +55,31 @@ class Plan:
     def text(self) -> str:
         """The content of a file that `read` returns as an equal plan."""
         return json.dumps(self.as_json(), indent=2) + "\n"
+
+    def with_checksums(self) -> Plan:
+        """This plan with the setting `checksums`, which has a checksum of each entry that decides the run."""
+        return attrs.evolve(self, settings={**self.settings, "checksums": self._checksums()})
+
+    def edited(self) -> list[str] | None:
+        """The entries that were changed, added or removed after `with_checksums`. None if the plan has no checksums.
+
+        >>> plan = Plan(0, workload={"seconds": 2}).with_checksums()
+        >>> attrs.evolve(plan, seed=1, workload={}).edited()
+        ['seconds', 'seed']
+        """
+        before, now = self.settings.get("checksums"), self._checksums()
+        if before is None:
+            return None
+        return sorted(name for name in {*before, *now} if before.get(name) != now.get(name))
+
+    def _checksums(self) -> dict[str, str]:
+        data = self.as_json()
+        entries = {**self.settings, **self.workload} | {name: data[name] for name in ("seed", "without", "faults")}
+        return {
+            name: f"{zlib.crc32(json.dumps(value).encode()):08x}"
+            for name, value in entries.items()
+            if name not in {"checksums", "tautolog"}
+        }
 
 
 def read(path: Path) -> Plan:

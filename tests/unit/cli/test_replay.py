@@ -6,6 +6,7 @@ import attrs
 import pytest
 from click.testing import CliRunner
 
+from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.cli.errors import Usage
@@ -59,6 +60,35 @@ def test_replay_says_what_differs(violated, run):
 
 
 @pytest.mark.parametrize(
+    ("edit", "difference"),
+    [
+        (lambda plan: plan["settings"].update(fsync="always"), "'fsync' was edited"),
+        (lambda plan: plan["settings"].update(configs={"message.max.bytes": "100"}), "'configs' was edited"),
+        (lambda plan: plan["workload"].update(clients=["prodcuer-1"]), "'clients' was edited"),
+        (lambda plan: plan["faults"].clear(), "'faults' was edited"),
+        (lambda plan: plan["without"].clear(), "'without' was edited"),
+        (lambda plan: plan.update(seed=6), "'seed' was edited"),
+        (lambda plan: plan.update(digest=""), "the plan has no digest"),
+    ],
+)
+def test_replay_names_the_edited_entry(edit, difference, violated, run):
+    plan = json.loads(violated.text())
+    edit(plan)
+    assert run(plan).output.endswith(f"this is another run than before: {difference}\n")
+
+
+def test_replay_names_the_code_only_if_the_checksums_show_no_edit(violated, run):
+    plan = attrs.evolve(violated, digest="00").as_json()
+    assert run(plan).output.endswith(": the plan was not edited, so the code of Tautolog has changed\n")
+    del plan["settings"]["checksums"]
+    assert run(plan).output.endswith(": the plan was edited, or the code of Tautolog has changed\n")
+
+
+def test_plan_of_a_replay_has_new_checksums(violated):
+    assert run_plan(attrs.evolve(violated, seed=6)).plan.edited() == []
+
+
+@pytest.mark.parametrize(
     ("change", "problem"),
     [
         ({"version": 9}, "has version 9, but this version of Tautolog reads version 1"),
@@ -72,6 +102,7 @@ def test_replay_says_what_differs(violated, run):
         ({"settings": {"fsync": "never", "constant": [], "configs": {"x": 1}}}, "has a wrong setting 'configs'"),
         ({"settings": {"fsync": "never", "constant": [], "models": ["x"]}}, "has a wrong setting 'models': ['x']"),
         ({"settings": {"fsync": "never", "constant": [], "members": {"a": {"x": 1}}}}, "has a wrong setting 'members'"),
+        ({"settings": {"fsync": "never", "constant": [], "checksums": 1}}, "has a wrong setting 'checksums': 1"),
         ({"without": ["X"]}, "switches off X, which the broker does not have"),
         ({"faults": [{"at_ms": 1, "kind": "cut", "target": ["a"], "for_ms": 1, "amount": 0}]}, "wrong target"),
         ({"faults": [{"at_ms": 1, "kind": "kill", "target": ["a"], "for_ms": 1, "amount": 0}]}, "has a fault of a,"),
