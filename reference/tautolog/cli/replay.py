@@ -39,7 +39,8 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
     from tautolog.sim.plan import PlanError, read
 
     try:
-        plan = _known_bug(str(path)) or read(path)
+        known = _known_bug(str(path))
+        plan = known or read(path)
     except PlanError as error:
         raise Usage(str(error)) from error
     for name in fixes:
@@ -58,9 +59,10 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
         click.echo(json.dumps({**fields(result, {}), "differences": changes}, ensure_ascii=False))
     else:
         print_result(result, {})
-        click.echo(
-            f"this is another run than before: {'; '.join(changes)}" if changes else "this is the same run as before"
-        )
+        if changes:
+            click.echo(f"this is another run than before: {'; '.join(changes)}")
+        elif known is None:  # the digest of a known bug comes from this command, not from an earlier run
+            click.echo("this is the same run as before")
     return (0, 2, 1)[result.outcome]
 
 
