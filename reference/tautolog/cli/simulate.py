@@ -266,6 +266,8 @@ def _range(text: str) -> range:
         raise Usage(f"--seeds {text}: the last seed is smaller than the first")
     if last > _MOST:
         raise Usage(f"--seeds {text}: seeds go up to {_MOST}")
+    if last - first >= sys.maxsize:
+        raise Usage(f"--seeds {text}: a campaign has at most {sys.maxsize} seeds")
     return range(first, last + 1)
 
 

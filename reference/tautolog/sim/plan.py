@@ -7,6 +7,7 @@ A plan has the seed, the settings of the run, the workload, and the faults with 
 from __future__ import annotations
 
 import json
+import math
 import re
 import zlib
 from collections.abc import Callable, Mapping, Sequence
@@ -19,6 +20,8 @@ from tautolog.sim.faults import FAULTS, Fault
 
 VERSION: Final = 1
 _DIGEST: Final = re.compile(r"[0-9a-f]*", re.ASCII)
+_LEAST_AMOUNTS: Final = {"clock-drift": -999_999, "clock-back": -math.inf}
+"""The kinds of faults whose amount can be negative. A clock that drifts by -1,000,000 parts per million stands still."""
 
 
 class PlanError(ValueError):
@@ -103,8 +106,9 @@ def from_json(data: Any) -> Plan:
     """
     if not isinstance(data, dict) or "version" not in data:
         raise PlanError("is not a plan: it has no 'version'")
-    if data["version"] != VERSION:
-        raise PlanError(f"has version {data['version']}, but this version of Tautolog reads version {VERSION}")
+    version = json.dumps(data["version"])
+    if version != str(VERSION):
+        raise PlanError(f"has version {version}, but this version of Tautolog reads version {VERSION}")
 
     def field(name: str, kind: type, valid: Callable[[Any], bool] = lambda _: True) -> Any:
         value = data.get(name)
@@ -130,7 +134,8 @@ def _fault(data: Any) -> Fault:
         raise PlanError(f"has a fault of an unknown kind: {json.dumps(data['kind'])}")
     numbers = [data["at_ms"], data["for_ms"], data["amount"]]
     targets = data["target"]
-    if any(type(number) is not int for number in numbers) or min(numbers[:2]) < 0:
+    least = _LEAST_AMOUNTS.get(data["kind"], 0)
+    if any(type(number) is not int for number in numbers) or min(numbers[:2]) < 0 or data["amount"] < least:
         raise PlanError(f"has a fault with a wrong time or amount: {json.dumps(data)}")
     kinds = [type(target) for target in targets] if isinstance(targets, list) else []
     if kinds != [str] * FAULTS[data["kind"]].targets:

@@ -15,6 +15,10 @@ from tautolog.cli.replay import replay
 FIX = "KIP_106_CLEAN_ELECTION"
 
 
+def fault(kind, amount, *target):
+    return {"at_ms": 1000, "kind": kind, "target": target, "for_ms": 100, "amount": amount}
+
+
 @pytest.fixture(scope="module")
 def violated():
     """The plan of a short run that violates a guarantee."""
@@ -92,6 +96,11 @@ def test_plan_of_a_replay_has_new_checksums(violated):
     ("change", "problem"),
     [
         ({"version": 9}, "has version 9, but this version of Tautolog reads version 1"),
+        ({"version": True}, "has version true"),
+        ({"workload": {"profile": "calm", "brokers": 1, "seconds": 1, "clients": [1]}}, "without a list of 'clients'"),
+        ({"workload": {"profile": "calm", "second": 1}}, "has a workload with an unknown entry: second"),
+        ({"faults": [fault("clock-drift", -1_000_000, "broker-1")]}, "has a fault with a wrong time or amount"),
+        ({"faults": [fault("latency", -500, "broker-1", "producer-1")]}, "has a fault with a wrong time or amount"),
         ({"workload": {"test": "tests/test_x.py::test_x"}}, "belongs to a simulated test"),
         ({"workload": {"profile": "none"}}, "has an unknown profile: none"),
         ({"workload": {"profile": "calm", "brokers": 0}}, "has a workload with a wrong 'brokers': 0"),

@@ -226,3 +226,8 @@ def test_campaign_without_a_fix_says_that_no_run_shows_the_bug(run):
     assert code == 0
     assert said.endswith("`tautolog replay KIP_101_TRUNCATE_BY_EPOCH` runs faults that show it\n")
     assert "tautolog replay" not in run(result(lost=True), "--without", "KIP_101_TRUNCATE_BY_EPOCH")[1].splitlines()[-1]
+
+
+def test_too_many_seeds_are_refused():
+    with pytest.raises(Usage, match="a campaign has at most"):
+        simulate.main(["--seeds", f"0..{2**63 - 1}"], standalone_mode=False)
