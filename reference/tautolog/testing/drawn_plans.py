@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from tautolog.campaign.faults import draw_fault, kinds_of
 from tautolog.campaign.plans import run_plan
-from tautolog.campaign.profiles import PROFILES
+from tautolog.campaign.profiles import PROFILES, Profile
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import DrawnStream
 from tautolog.sim.faults import Fault
@@ -19,12 +19,11 @@ from tautolog.sim.shrinking import STREAMS
 from tautolog.testing.holds import explain
 
 FOLDER: Final = Path("tautolog-simulation")
-CLIENTS: Final = ("producer-1", "group-1-member-1")
 
 
 @st.composite
 def plans(draw: st.DrawFn, profile: str = "cluster", *, seconds: int = 2, without: Sequence[str] = ()) -> Plan:
-    """Plans of short runs with two clients, and with faults of a profile of `tautolog simulate`.
+    """Plans of short runs with two or three clients, and with faults of a profile of `tautolog simulate`.
 
     Args:
         draw: Hypothesis passes this argument.
@@ -33,7 +32,10 @@ def plans(draw: st.DrawFn, profile: str = "cluster", *, seconds: int = 2, withou
         without: protections of the brokers that are switched off.
 
     """
+    if profile not in PROFILES:
+        raise ValueError(f"there is no profile {profile!r}; choose one of {', '.join(PROFILES)}")
     chosen = PROFILES[profile]
+    clients = _clients(chosen)
     fsync = Fsync(chosen.fsync or Fsync.ALWAYS)
     kinds = [kind for kind in kinds_of(chosen, fsync) if kind != "rolling-restart"]
     brokers = [f"broker-{number}" for number in range(1, chosen.brokers + 1)]
@@ -41,15 +43,22 @@ def plans(draw: st.DrawFn, profile: str = "cluster", *, seconds: int = 2, withou
     @st.composite
     def faults(draw: st.DrawFn) -> Fault:
         stream = DrawnStream("faults", lambda _, bound: draw(st.integers(0, bound - 1)))
-        return draw_fault(stream, stream.pick(kinds), stream.below(seconds * 1000), brokers, CLIENTS)
+        return draw_fault(stream, stream.pick(kinds), stream.below(seconds * 1000), brokers, clients)
 
     return Plan(
         seed=draw(st.integers(0, 1000)),
-        faults=draw(st.lists(faults(), max_size=chosen.most_faults)),
+        faults=draw(st.lists(faults(), max_size=chosen.most_faults)) if kinds else [],
         settings={"fsync": str(fsync), "constant": list(STREAMS)},
         without=tuple(without),
-        workload={"profile": profile, "brokers": chosen.brokers, "seconds": seconds, "clients": list(CLIENTS)},
+        workload={"profile": profile, "brokers": chosen.brokers, "seconds": seconds, "clients": clients},
     )
+
+
+def _clients(profile: Profile) -> list[str]:
+    """Clients that every seed of the profile has."""
+    if profile.transactions:
+        return ["producer-1", "transactions-1", "copier-1"]
+    return ["producer-1", "worker-1" if profile.group_protocol == "share" else "group-1-member-1"]
 
 
 def assert_plan_holds(plan: Plan) -> None:

@@ -1,10 +1,13 @@
 """Hypothesis draws plans for the simulated brokers. `tautolog replay` runs a plan that fails again."""
 
+import attrs
 import pytest
 from click.testing import CliRunner
 from hypothesis import Phase, given, settings
 
+from tautolog.campaign.plans import run_plan
 from tautolog.cli.replay import replay
+from tautolog.sim.faults import Fault
 from tautolog.testing import assert_plan_holds, plans
 
 
@@ -28,3 +31,23 @@ def test_failing_plan_is_saved_and_fails_again(tmp_path, monkeypatch):
     again = CliRunner().invoke(replay, [path], standalone_mode=False)
     assert again.return_value == 1
     assert again.output.endswith("this is the same run as before\n")
+
+
+@pytest.mark.parametrize("profile", ["calm", "transactions", "share-groups"])
+def test_plan_has_only_clients_of_its_profile(profile):
+    @settings(max_examples=2, phases=[Phase.generate], database=None)
+    @given(plan=plans(profile))
+    def check(plan):
+        pauses = [Fault(500, "pause", (name,), 100) for name in plan.workload["clients"]]
+        assert run_plan(attrs.evolve(plan, faults=pauses)).faults == {"pause": len(pauses)}
+
+    check()
+
+
+def test_unknown_profile_is_refused():
+    @given(plan=plans("none"))
+    def check(plan):
+        assert_plan_holds(plan)
+
+    with pytest.raises(ValueError, match="there is no profile 'none'; choose one of default, "):
+        check()
