@@ -16,7 +16,6 @@ at each broker, and again after a change of the leader.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import ExitStack
 from typing import TypeAlias
 
 import attrs
@@ -69,6 +68,7 @@ class Checked:
     """
 
     broker: Broker
+    disk: SimDisk
     metadata_end: int = 0
     partitions: dict[Partition, tuple[int, int, int]] = attrs.field(factory=dict)
     groups: dict[int, Offsets] = attrs.field(factory=dict)
@@ -106,19 +106,14 @@ class Invariants:
 
     def check(self, brokers: Iterable[tuple[Broker, SimDisk]]) -> None:
         """Check the running brokers with their disks. Raises `BrokenInvariant`."""
-        with ExitStack() as stack:
-            running = {}
-            for broker, disk in brokers:
-                running[broker.node_id] = broker
-                stack.enter_context(disk.without_faults())
-            self._check(running)
-
-    def _check(self, running: dict[int, Broker]) -> None:
-        for node_id, broker in running.items():
-            if node_id not in self._checked or self._checked[node_id].broker is not broker:
-                self._checked[node_id] = Checked(broker)
-            self._check_partitions(self._checked[node_id])
-            self._committed_metadata_is_equal(self._checked[node_id])
+        running = {}
+        for broker, disk in brokers:
+            running[broker.node_id] = broker
+            checked = self._checked.get(broker.node_id)
+            if checked is None or checked.broker is not broker:
+                checked = self._checked[broker.node_id] = Checked(broker, disk)
+            self._check_partitions(checked)
+            self._committed_metadata_is_equal(checked)
         self._replicas_have_committed_records(running)
         for node_id, broker in running.items():
             self._groups_have_their_offsets(self._checked[node_id])
@@ -156,7 +151,8 @@ class Invariants:
             _, epoch, start = before or (-1, -1, 0)
             if epoch != partition.leader_epoch or partition.high_watermark < start:
                 start = 0  # the log may have been truncated
-            self._committed_records_are_equal(broker.node_id, partition, start)
+            with checked.disk.without_faults():
+                self._committed_records_are_equal(broker.node_id, partition, start)
             checked.partitions[partition] = now
 
     def _one_leader_in_each_epoch(self, term: tuple[bytes, int, int], node_id: int, name: str) -> None:
@@ -203,10 +199,10 @@ class Invariants:
             if topic is None or not (committed.end_offset or all_fenced):
                 continue
             state = topic.partitions[index]
-            fenced = [node_id for node_id in state.isr if node_id in all_fenced]
-            if fenced and len(state.isr) > 1:
-                raise BrokenInvariant(fenced[0], f"{topic.name}-{index}: broker {fenced[0]} is fenced and in sync")
-            for node_id in [*state.isr, *state.elr]:
+            if len(state.isr) > 1 and not all_fenced.isdisjoint(state.isr):
+                fenced = next(node_id for node_id in state.isr if node_id in all_fenced)
+                raise BrokenInvariant(fenced, f"{topic.name}-{index}: broker {fenced} is fenced and in sync")
+            for node_id in (*state.isr, *state.elr):
                 held = running[node_id].replicas.get(topic.name, index) if node_id in running else None
                 if held is not None and held.log.end_offset < committed.end_offset:
                     text = (
@@ -226,7 +222,9 @@ class Invariants:
                 offsets = checked.groups[partition.index] = Offsets(partition.leader_epoch)
             if offsets.end_offset == partition.log.end_offset:
                 continue
-            for batch, chunk in partition.log.batches(offsets.end_offset):
+            with checked.disk.without_faults():
+                appended = list(partition.log.batches(offsets.end_offset))
+            for batch, chunk in appended:
                 for raw, value in offsets.replay.add(batch, chunk, offsets.end_offset):
                     key = None if raw is None else read_key(raw)
                     if isinstance(key, OffsetKey):

@@ -8,8 +8,10 @@ the history.
 
 from __future__ import annotations
 
+import gc
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import partial
 from hashlib import sha256
 from typing import Any, Final
@@ -93,6 +95,17 @@ class Result:
         return self.verdict.outcome
 
 
+@contextmanager
+def _rare_collections() -> Iterator[None]:
+    """Let Python look for garbage less often. Almost all objects in reference cycles live until the end of the run."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(200_000)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
+
+
 class Run:
     """One run. `without` switches protections of the brokers off. `traced` writes traces of model events.
 
@@ -162,6 +175,7 @@ class Run:
 
     # phases
 
+    @_rare_collections()
     def execute(self) -> Result:
         """Run all phases and check the history."""
         about = {"seed": self.seed, "profile": self.profile.name, "fsync": str(self.fsync)}

@@ -9,6 +9,7 @@ If only the active controller can execute a request, the broker forwards it.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from tautolog.core import api
@@ -26,7 +27,7 @@ class Broker(Services):
     def __init__(self, storage: Storage, chance: Chance, **options: Any) -> None:
         super().__init__(storage, chance, local=self._serve_itself, **options)
         self._handlers = api.for_clients()
-        self._node_handlers = api.for_nodes
+        self._node_handlers: Callable[[], api.Table] = api.for_nodes
         if self.config.get_str("authorizer.class.name"):
             from tautolog.core.permissions.guard import guarded  # noqa: PLC0415  # most brokers start without it
 

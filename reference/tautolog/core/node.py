@@ -104,7 +104,7 @@ class Reply:
         self.after = after
 
 
-@attrs.frozen
+@attrs.define  # not frozen, because a frozen object takes much longer to create
 class Send:
     """A message from a client node to a broker, by its address."""
 
@@ -139,7 +139,7 @@ class Mute:
     after: Durable = Durable.NOTHING
 
 
-@attrs.frozen
+@attrs.define  # not frozen, as `Send`
 class Synced:
     """The caller calls `durable(now, mark)` when the data named in `after` is durable.
 
@@ -152,7 +152,7 @@ class Synced:
     forced: bool = True
 
 
-@attrs.frozen
+@attrs.define  # not frozen, as `Send`
 class Call:
     """A request to another node.
 

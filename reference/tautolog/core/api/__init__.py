@@ -161,21 +161,23 @@ Table: TypeAlias = Mapping[tuple[int, int], Handle]
 """Handlers by key and version."""
 
 
-@cache
 def _table(names: tuple[str, ...]) -> Table:
     return {(h.key, version): h.handle for h in _handlers(names).values() for version in range(h.first, h.last + 1)}
 
 
+@cache
 def for_clients() -> Table:
     """Requests of clients that any broker answers."""
     return _table(CLIENTS)
 
 
+@cache
 def for_controller() -> Table:
     """Requests of clients that only the active controller answers."""
     return _table(CONTROLLER)
 
 
+@cache
 def for_nodes() -> Table:
     """All requests that other nodes send."""
     return _table(CONTROLLER + OF_CONTROLLER + OF_MEMBERS + OF_BROKERS)
