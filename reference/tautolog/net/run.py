@@ -158,7 +158,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
         } | options.settings
         broker = _broker(options, identity, storage, listeners, settings)
         listeners.security.attach(broker.config, lambda: broker.image.users)
-        limits = _limits(broker, (descriptors - descriptors // 2 - 16) // (len(listeners.advertised) or 1))
+        limits = _limits(broker, descriptors - descriptors // 2 - 16)
 
         async def serve() -> BaseException | None:
             loop = asyncio.get_running_loop()
@@ -216,7 +216,7 @@ def _observe(options: Options, broker: Broker, server: Server, stack: contextlib
 
 
 def _limits(broker: Broker, most: int) -> Limits:
-    """Return the limits for clients. `most` is the number of connections for which each listener has file descriptors."""
+    """Return the limits for clients. All listeners together have file descriptors for `most` connections."""
     return Limits(
         broker.config.get_int("socket.request.max.bytes"),
         broker.config.get_int("connections.max.idle.ms"),

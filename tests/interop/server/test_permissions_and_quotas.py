@@ -2,13 +2,15 @@
 
 import json
 import socket
-from contextlib import closing
+import sys
+from contextlib import ExitStack, closing
 
 import pytest
 from click.testing import CliRunner
 from confluent_kafka import Consumer, KafkaError, Producer
 
 from conformance.talk import Connection
+from support.logins import LoginClient, ports_in
 from support.served import TIMEOUT_S, Served
 from tautolog.cli.main import tautolog
 from tautolog.core.configs.definitions import STANDARD_AUTHORIZER
@@ -113,6 +115,22 @@ def test_connection_above_the_limit_is_closed(serve):
         assert second.socket.recv(1) == b""
         assert throttle_ms(first) == 0
     assert "host=127.0.0.1 listener=PLAINTEXT limit=max.connections.per.ip" in served.log_text()
+
+
+def test_listeners_share_all_file_descriptors_for_connections(serve):
+    """Of 128 descriptors, the logs get 64 and the process keeps 16."""
+    program = ("sh", "-c", 'ulimit -n 128 && exec "$@"', "sh", sys.executable, "-m", "tautolog")
+    settings = {
+        "listeners": "A://127.0.0.1:0,B://127.0.0.1:0",
+        "listener.security.protocol.map": "A:PLAINTEXT,B:PLAINTEXT",
+    }
+    served = serve(settings=settings, program=program)
+    ports = ports_in(served.log_text())
+    with ExitStack() as stack:
+        for name in "A" * 40 + "B" * 8:
+            assert stack.enter_context(LoginClient(ports[name])).is_served()
+        assert not stack.enter_context(LoginClient(ports["B"])).is_served()
+    assert 'listener=B limit="file descriptors"' in served.log_text()
 
 
 def test_node_without_permission_does_not_flood_the_log(serve):
