@@ -3,6 +3,7 @@
 The figures are per second of CPU time.
 
 * **idle**: virtual seconds of a broker and a group of three members that poll once a second;
+* **idle cluster**: virtual seconds of three brokers with Kafka's timeouts, three replicated partitions, and no client;
 * **small**, **small-cluster**: runs of these profiles. A run takes about 60 virtual seconds.
 """
 
@@ -18,7 +19,11 @@ from tests.support.sim_lab import Lab
 
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
+from tautolog.sim.choices import Seeded
+from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.consumer import Consumer
+from tautolog.sim.cluster import PORT, add_brokers, all_ready
+from tautolog.sim.world import World
 from tautolog_checkers import Outcome
 
 
@@ -41,6 +46,24 @@ def idle(seconds: int) -> float:
     return seconds / (time.process_time() - began)
 
 
+def idle_cluster(seconds: int) -> float:
+    """Return the virtual seconds per second of CPU time while three brokers only fetch from each other and send heartbeats."""
+    world = World(Seeded(1))
+    brokers = add_brokers(world, ["broker-1", "broker-2", "broker-3"], {"default.replication.factor": "3"})
+    for broker in brokers:
+        broker.start()
+    assert world.run_for(15_000, lambda: all_ready(brokers))
+    admin = world.add_client("admin", lambda _: Admin(world.choices.stream("admin"), bootstrap=[("broker-1", PORT)]))
+    admin.start()
+    admin.act(lambda now: admin.node.create_topic(now, "orders", 3))
+    world.run_for(15_000)
+    admin.kill()
+    assert [len(broker.node.replicas.partitions) for broker in brokers] == [3, 3, 3]
+    began = time.process_time()
+    world.run_for(seconds * 1000)
+    return seconds / (time.process_time() - began)
+
+
 def seeds(profile: str, count: int) -> float:
     """Return the seeds per second of CPU time, with the check of their histories."""
     began = time.process_time()
@@ -52,10 +75,11 @@ def seeds(profile: str, count: int) -> float:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.simulator", description=__doc__)
-    parser.add_argument("--seeds", type=int, default=40, help="seeds of each profile (default 40)")
-    parser.add_argument("--seconds", type=int, default=3000, help="virtual seconds of the first row (default 3000)")
+    parser.add_argument("--seeds", type=int, default=100, help="seeds of each profile (default 100)")
+    parser.add_argument("--seconds", type=int, default=3000, help="virtual seconds of the idle rows (default 3000)")
     options = parser.parse_args()
     print(f"idle           {idle(options.seconds):8.0f} virtual seconds a second   (target 1000)")
+    print(f"idle cluster   {idle_cluster(options.seconds):8.0f} virtual seconds a second   (target 1000)")
     gc.collect()
     print(f"small          {seeds('small', options.seeds):8.1f} seeds a second             (target 20)")
     print(f"small-cluster  {seeds('small-cluster', options.seeds):8.1f} seeds a second             (target 8)")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import attrs
 import pytest
 
 from support.traces import failures
@@ -22,7 +23,7 @@ def test_some_seeds_of_a_cluster_hold():
     ],
 )
 def test_rare_run_raises_no_false_alarm(profile, seed):
-    assert failures(PROFILES[profile], [seed]) == []
+    assert failures(attrs.evolve(PROFILES[profile], slowdown=1), [seed]) == []  # these seeds were found at this pace
 
 
 @pytest.mark.nightly

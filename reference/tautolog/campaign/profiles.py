@@ -48,6 +48,8 @@ class Profile:
     """The protocol of the groups: `classic`, `consumer` (KIP-848), `mixed` (both), `share` (KIP-932) or `streams` (KIP-1071)."""
     small: bool = False
     """Whether the only clients are a producer and one small group, which send and poll about twice a second."""
+    slowdown: int = 1
+    """Multiplies the pauses and the fetch waits of a small workload. The faults stay, so a campaign tries more of them in a second."""
     maintenance: bool = False
     """Whether partitions move between the brokers, and the brokers maintain their logs several times a second."""
     traceable: bool = True
@@ -91,6 +93,7 @@ PROFILES: Final = {
             POWER + SYNC,
             seconds=54,
             small=True,
+            slowdown=3,
         ),
         Profile(
             "small-cluster",
@@ -100,6 +103,7 @@ PROFILES: Final = {
             brokers=3,
             seconds=54,
             small=True,
+            slowdown=3,
         ),
         Profile(
             "maintenance",

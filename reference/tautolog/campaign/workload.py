@@ -52,9 +52,6 @@ _SHORT_SESSIONS = {
 }
 """In a group of KIP-848 or KIP-1071, the broker chooses the session timeout. Its default is longer than a run."""
 
-_SLOW_MS = (200, 1000)
-"""The shortest and the longest pause of the clients of a small workload."""
-
 
 class Participants:
     """The processes of one run. `make_broker` creates the node of a broker. Tests can pass a broker with a defect.
@@ -77,6 +74,8 @@ class Participants:
         self.shared = shared
         self.profile = profile
         self._stream = world.choices.stream("workload")
+        self._least_ms, self._most_ms = 200 * profile.slowdown, 1000 * profile.slowdown
+        """The shortest and the longest pause of the clients of a small workload."""
         frequent = maintenance.BROKER_SETTINGS if profile.maintenance else {}
         self.settings = {**self._broker_settings(), **frequent, **(configs or {})}
         names = [f"broker-{number}" for number in range(1, profile.brokers + 1)]
@@ -102,7 +101,7 @@ class Participants:
             "group.initial.rebalance.delay.ms": str(stream.pick([0, 500, 3000])),
             "group.min.session.timeout.ms": "1000",
             "offsets.topic.num.partitions": str(stream.pick([1, 3] if self.profile.small else [1, 3, 50])),
-            "replica.fetch.wait.max.ms": "2000" if self.profile.small else "500",
+            "replica.fetch.wait.max.ms": str(2000 * self.profile.slowdown if self.profile.small else 500),
             "default.replication.factor": str(min(3, self.profile.brokers)),
             "offsets.topic.replication.factor": str(min(3, self.profile.brokers)),
             "min.insync.replicas": str(min(2, self.profile.brokers)),
@@ -255,8 +254,8 @@ class Participants:
         habits = SendingHabits(
             threads=1 if small else stream.between(1, 4),
             most_sends=stream.between(1, 5) if idempotent else 1,
-            least_pause_ms=_SLOW_MS[0] if small else stream.pick([0, 5, 20]),
-            most_pause_ms=_SLOW_MS[1] if small else stream.pick([20, 120, 600]),
+            least_pause_ms=self._least_ms if small else stream.pick([0, 5, 20]),
+            most_pause_ms=self._most_ms if small else stream.pick([20, 120, 600]),
             most_padding=stream.pick([0, 60, 900]),
             keyed=stream.happens(500_000),
         )
@@ -271,13 +270,14 @@ class Participants:
     def _consumer_options(self) -> dict[str, Any]:
         stream = self._stream
         min_bytes, max_partition_bytes = stream.pick([(1, 300), (1, 4000), (1, 1_048_576), (2000, 1_048_576)])
+        longer_ms = 1000 * (self.profile.slowdown - 1)
         return {
-            "max_wait_ms": stream.pick([1000] if self.profile.small else [20, 100, 500]),
+            "max_wait_ms": stream.pick([1000] if self.profile.small else [20, 100, 500]) + longer_ms,
             "min_bytes": min_bytes,
             "max_partition_bytes": max_partition_bytes,
             "fetch_sessions": stream.happens(750_000),
             "committed_only": self.profile.transactions,
-            "request_timeout_ms": stream.between(1500, 6000),
+            "request_timeout_ms": stream.between(1500, 6000) + longer_ms,
             "speaks": self._speaks(),
         }
 
@@ -298,8 +298,8 @@ class Participants:
         stream = self._stream
         small = self.profile.small
         return ReadingHabits(
-            least_pause_ms=_SLOW_MS[0] if small else stream.pick([5, 20, 100]),
-            most_pause_ms=_SLOW_MS[1] if small else stream.pick([100, 300, 1500]),
+            least_pause_ms=self._least_ms if small else stream.pick([5, 20, 100]),
+            most_pause_ms=self._most_ms if small else stream.pick([100, 300, 1500]),
             most_records=stream.pick([1, 10, 500]),
             commits=commits,
             commit_ppm=stream.pick([200_000, 700_000, 1_000_000]),
