@@ -333,3 +333,31 @@ def test_repeated_deletion_does_not_remove_the_states_of_a_group_that_was_replac
     member.beat()
     pass_time(world, 15_000, member)
     assert len(member.owned) == len(world.others.starts) == 4
+
+
+def test_former_coordinator_does_not_repeat_its_deletion(monkeypatch):
+    world = world_of()
+    member = ShareMember(world, "a", "t")
+    settle(member)
+    member.request(-1)
+    world.others.failing = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+    world.ask("delete_groups", 2, DeleteGroupsRequest(["g"]))
+    list(world.wait(0))
+    world.others.failing = None
+    monkeypatch.setattr(world.groups.journal, "partition", lambda _: None)  # the partition has moved away
+    pass_time(world, 5000)
+    assert len(world.others.starts) == 4  # the next coordinator may have members that use them
+
+
+def test_repeated_initialization_leaves_no_state_of_a_deleted_group():
+    world = world_of()
+    world.others.failing = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+    member = ShareMember(world, "a", "t")
+    member.beat()
+    member.request(-1)
+    world.others.failing = None
+    for _ in range(2):  # an admin client repeats the request after a temporary error
+        world.ask("delete_groups", 2, DeleteGroupsRequest(["g"]))
+        pass_time(world, 5000)
+    assert "g" not in world.groups.groups
+    assert not world.others.starts

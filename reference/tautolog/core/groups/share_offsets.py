@@ -153,6 +153,8 @@ class ShareOffsets:
         self, group: ShareGroup, topics: AbstractSet[bytes], then: Callable[[dict[bytes, ErrorCode]], None]
     ) -> ErrorCode:
         """Delete the states of all partitions of these topics. If this fails, the topics stay in `deleting`."""
+        if self._states.initializes(group.group_id):
+            return ErrorCode.COORDINATOR_NOT_AVAILABLE
         by_id = self._metadata.image.by_id
         known = group.partitions
         existing = topics & by_id.keys()

@@ -1,11 +1,12 @@
 """The requests of a group coordinator to the share coordinators: initialize, describe and delete the states of share-partitions.
 
 A change is sent only when the records of its group are committed. Otherwise the next group coordinator would not know about it, and a
-former one could delete the states of a group that has members.
+former one could delete the states of a group that has members. For the same reason, a former coordinator does not repeat a request.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final, TypeAlias
@@ -37,7 +38,8 @@ class ShareStates:
         self._journal = journal
         self._states = states
         self._topic_creation = topic_creation
-        self._deletions: list[str] = []  # group ids, because a group can be loaded or created again in the meantime
+        self._open: Counter[tuple[int, str]] = Counter()
+        """The changes without an answer, by API key and group id. A group can be loaded or created again in the meantime."""
 
     def initialize(
         self, group_id: str, state_epoch: int, starts: Mapping[Place, int], then: Callable[[Errors], None]
@@ -56,17 +58,15 @@ class ShareStates:
         for topic_id, index in places:
             data = deleting.DeleteStateData(topic_id, [deleting.PartitionData(index)])
             bodies[topic_id, index] = deleting.DeleteShareGroupStateRequest(group_id, [data])
+        self._change(DELETE, group_id, bodies, then)
 
-        def deleted(errors: Errors) -> None:
-            self._deletions.remove(group_id)
-            then(errors)
-
-        self._deletions.append(group_id)
-        self._change(DELETE, group_id, bodies, deleted)
+    def initializes(self, group_id: str) -> bool:
+        """Whether an initialization for this group has no answer yet. It would restore a state that is deleted now."""
+        return (INITIALIZE[0], group_id) in self._open
 
     def deletes(self, group_id: str) -> bool:
         """Whether a deletion for this group has no answer yet. It would also delete a state that is initialized now."""
-        return group_id in self._deletions
+        return (DELETE[0], group_id) in self._open
 
     def read(self, group_id: str, places: Iterable[Place], then: Callable[[Summaries], None]) -> None:
         """Read the start offsets of share-partitions."""
@@ -83,12 +83,21 @@ class ShareStates:
         bodies: Mapping[Place, Message],
         then: Callable[[Errors], None],
     ) -> None:
+        change = api[0], group_id
+
+        def done(results: dict[Place, Any]) -> None:
+            self._open[change] -= 1
+            if not self._open[change]:
+                del self._open[change]
+            then(_errors(results))
+
         def committed(error: ErrorCode) -> None:
             if error:
-                then(dict.fromkeys(bodies, error))
+                done(dict.fromkeys(bodies, error))
             else:
-                self._send(api, group_id, bodies, lambda results: then(_errors(results)))
+                self._send(api, group_id, bodies, done)
 
+        self._open[change] += 1
         self._journal.after_commit(group_id, committed)
 
     def _send(
@@ -99,6 +108,7 @@ class ShareStates:
         then: Callable[[dict[Place, Any]], None],
     ) -> None:
         results: dict[Place, Any] = {}
+        coordinates = partial(self._journal.check, group_id)
 
         def answered(place: Place, result: object) -> None:
             results[place] = result
@@ -109,7 +119,7 @@ class ShareStates:
             if not bodies:
                 then(results)
             for place, body in bodies.items():
-                self._states.send(Key(group_id, *place), api, body, partial(answered, place))
+                self._states.send(Key(group_id, *place), api, body, partial(answered, place), coordinates)
 
         self._topic_creation.create([SHARE_STATE_TOPIC], send)
 

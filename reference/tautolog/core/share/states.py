@@ -7,7 +7,6 @@ the write has failed (`lose_write_response` in the model).
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import Any, Final, TypeAlias
 
 from tautolog.core.channel import BrokerChannel
@@ -78,14 +77,27 @@ class States:
         body = writing.WriteShareGroupStateRequest(key.group_id, [writing.WriteStateData(key.topic_id, [partition])])
         self.send(key, WRITE, body, lambda result: then(result if isinstance(result, ErrorCode) else ErrorCode.NONE))
 
-    def send(self, key: Key, api: tuple[int, tuple[int, int]], body: Message, then: Then) -> None:
-        """Send a request with one partition to its share coordinator. `api` has its key and its versions."""
-        deadline_ms = self._runtime.now.monotonic_ms + self._config.get_int("share.coordinator.write.timeout.ms")
-        self._try(deadline_ms, key, api, body, then)
+    def send(
+        self,
+        key: Key,
+        api: tuple[int, tuple[int, int]],
+        body: Message,
+        then: Then,
+        check: Callable[[], ErrorCode] = lambda: ErrorCode.NONE,
+    ) -> None:
+        """Send a request with one partition to its share coordinator. `api` has its key and its versions.
 
-    def _try(self, deadline_ms: int, key: Key, api: tuple[int, tuple[int, int]], body: Message, then: Then) -> None:
-        node_id = coordinator_of(self._metadata.image, SHARE_STATE_TOPIC, name_of(*key))
-        left_ms = max(1, deadline_ms - self._runtime.now.monotonic_ms)
+        `check` runs before each attempt. If it returns an error, this error is the result.
+        """
+        deadline_ms = self._runtime.now.monotonic_ms + self._config.get_int("share.coordinator.write.timeout.ms")
+
+        def attempt() -> None:
+            if error := check():
+                then(error)
+                return
+            node_id = coordinator_of(self._metadata.image, SHARE_STATE_TOPIC, name_of(*key))
+            left_ms = max(1, deadline_ms - self._runtime.now.monotonic_ms)
+            self._channel.send(node_id, CHANNEL, *api, body, answered, timeout_ms=left_ms)
 
         def answered(outcome: Outcome) -> None:
             result = _result(outcome)
@@ -95,9 +107,9 @@ class States:
             elif self._runtime.now.monotonic_ms + RETRY_MS >= deadline_ms:
                 then(ErrorCode.COORDINATOR_NOT_AVAILABLE)
             else:
-                self._runtime.after(RETRY_MS, partial(self._try, deadline_ms, key, api, body, then))
+                self._runtime.after(RETRY_MS, attempt)
 
-        self._channel.send(node_id, CHANNEL, *api, body, answered, timeout_ms=left_ms)
+        attempt()
 
 
 def _result(outcome: Outcome) -> Any:
