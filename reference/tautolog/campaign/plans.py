@@ -25,7 +25,6 @@ from tautolog.net.node import Fsync
 from tautolog.sim.choices import Constant, Seeded
 from tautolog.sim.plan import Plan, PlanError, read
 from tautolog.sim.shrinking import STREAMS
-from tautolog_checkers import Outcome
 
 KNOWN_BUGS: Final = Path(__file__).with_name("known_bugs")
 """The folder with the plans of known bugs. The name of each file is the protection that the plan switches off."""
@@ -35,8 +34,6 @@ MODELS: Final = ("quorum", "replication-elr", "groups")
 """The models that a plan can name."""
 MEMBER_OPTIONS: Final = {"instance_id": (str, NoneType), "session_timeout_ms": (int,), "max_poll_interval_ms": (int,)}
 """The options of a group's member that a plan can set."""
-SEEDS: Final = 10
-"""How many seeds are tried to show a known bug."""
 
 
 def run_plan(plan: Plan, watch: Watch | None = None) -> Result:
@@ -113,15 +110,6 @@ def known_bug(name: str) -> Plan | None:
     """The plan that shows what happens without this protection, or None if the broker does not have it."""
     path = KNOWN_BUGS / f"{name}.json"
     return read(path) if path.exists() else None
-
-
-def first_violated(plan: Plan) -> Result | None:
-    """Run the plan of a known bug, with the next seeds too, up to the first violation. None if there is none.
-
-    A change of the broker can move the events of a plan. Then one of the next seeds shows the bug.
-    """
-    results = (run_plan(attrs.evolve(plan, seed=seed)) for seed in range(plan.seed, plan.seed + SEEDS))
-    return next((result for result in results if result.outcome is Outcome.VIOLATED), None)
 
 
 def differences(plan: Plan, again: Plan) -> list[str]:

@@ -4,15 +4,11 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import attrs
 import click
 
 from tautolog.cli.errors import Usage
-
-if TYPE_CHECKING:
-    from tautolog.sim.plan import Plan
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
@@ -33,13 +29,14 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
     """
     from tautolog.campaign.drawing.page import render_page
     from tautolog.campaign.drawing.watching import Watch
-    from tautolog.campaign.plans import differences, run_plan
+    from tautolog.campaign.plans import differences, known_bug, run_plan
     from tautolog.cli.models import write
     from tautolog.cli.simulate import fields, print_result
+    from tautolog.core.protections import Protection
     from tautolog.sim.plan import PlanError, read
 
     try:
-        known = _known_bug(str(path))
+        known = known_bug(str(path)) if str(path) in Protection.__members__ else None
         plan = known or read(path)
     except PlanError as error:
         raise Usage(str(error)) from error
@@ -61,18 +58,6 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
         print_result(result, {})
         if changes:
             click.echo(f"this is another run than before: {'; '.join(changes)}")
-        elif known is None:  # the digest of a known bug comes from this command, not from an earlier run
+        else:
             click.echo("this is the same run as before")
     return (0, 2, 1)[result.outcome]
-
-
-def _known_bug(name: str) -> Plan | None:
-    """The plan that shows what happens without this protection, or None if the broker does not have it."""
-    from tautolog.campaign.plans import first_violated, known_bug
-    from tautolog.core.protections import Protection
-
-    plan = known_bug(name) if name in Protection.__members__ else None
-    if plan is None:
-        return None
-    violated = first_violated(plan)
-    return plan if violated is None else violated.plan

@@ -9,7 +9,7 @@ from support.browser import in_browser
 from tautolog.campaign.drawing.page import render_page
 from tautolog.campaign.drawing.scene import build_scene
 from tautolog.campaign.drawing.watching import Watch
-from tautolog.campaign.plans import first_violated, known_bug, run_plan
+from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan
 from tautolog.sim.scheduler import MILLISECOND
@@ -19,7 +19,7 @@ from tautolog.sim.scheduler import MILLISECOND
 def run():
     """A run that shows a known bug: what was seen of it, and its result."""
     watch = Watch()
-    violated = first_violated(known_bug("KIP_101_TRUNCATE_BY_EPOCH"))
+    violated = run_plan(known_bug("KIP_101_TRUNCATE_BY_EPOCH"))
     return watch, run_plan(violated.plan, watch)
 
 

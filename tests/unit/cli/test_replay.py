@@ -135,6 +135,6 @@ def test_name_of_a_protection_runs_its_known_bug():
     shown = CliRunner().invoke(replay, [name], standalone_mode=False)
     assert shown.return_value == 1, shown.output
     assert "broken guarantee: " in shown.output
-    assert "as before" not in shown.output
+    assert "this is the same run as before" in shown.output
     mended = CliRunner().invoke(replay, [name, "--with", name], standalone_mode=False)
     assert mended.return_value == 0, mended.output
