@@ -12,7 +12,7 @@ from typing import Any, Final
 from tautolog.campaign.dask_cluster import dask_workers
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.run import Result, RunFailed
-from tautolog.sim.plan import Plan
+from tautolog.sim.plan import Plan, PlanError
 from tautolog.sim.shrinking import shrink
 
 SHRINK_SECONDS: Final = 110
@@ -57,6 +57,14 @@ def run_seeds_twice(seeds: Sequence[int], run: Callable[[int], Result], jobs: in
             yield result
 
 
+def _try_plan(plan: Plan) -> Result | None:
+    """Run a smaller plan. None if it cannot run: with constant decisions, the workload may lack a client that has a fault."""
+    try:
+        return run_plan(plan)
+    except PlanError:
+        return None
+
+
 def smaller(failure: Result, jobs: int = 1) -> Result:
     """Find the same violation with fewer faults, clients and random decisions. This takes at most about two minutes."""
     began, last = time.monotonic(), failure
@@ -68,8 +76,8 @@ def smaller(failure: Result, jobs: int = 1) -> Result:
             nonlocal last
             if time.monotonic() - began > SHRINK_SECONDS:
                 return None
-            for number, result in enumerate(run_all(run_plan, plans)):
-                if violation in result.verdict.forbidden:
+            for number, result in enumerate(run_all(_try_plan, plans)):
+                if result is not None and violation in result.verdict.forbidden:
                     last = result
                     return number
                 if time.monotonic() - began > SHRINK_SECONDS:
