@@ -28,7 +28,7 @@ nightly: $(READY)
 	@$(INSTALL) --group nightly
 	@HYPOTHESIS_PROFILE=nightly $(BIN)/python -m pytest -n 2 --dist worksteal
 	@cd tests && ../$(BIN)/python -m conformance.runner record
-	@$(BIN)/python -m benchmarks.injected_bugs
+	@$(BIN)/python -m benchmarks.injected_bugs --shrink
 
 bench: $(READY)
 	@$(INSTALL) --group peers
