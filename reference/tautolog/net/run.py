@@ -158,7 +158,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
         } | options.settings
         broker = _broker(options, identity, storage, listeners, settings)
         listeners.security.attach(broker.config, lambda: broker.image.users)
-        limits = _limits(broker, descriptors - descriptors // 2 - 16)
+        limits = _limits(broker, descriptors - descriptors // 2 - 16 - len(listeners.bound))
 
         async def serve() -> BaseException | None:
             loop = asyncio.get_running_loop()

@@ -117,20 +117,35 @@ def test_connection_above_the_limit_is_closed(serve):
     assert "host=127.0.0.1 listener=PLAINTEXT limit=max.connections.per.ip" in served.log_text()
 
 
-def test_listeners_share_all_file_descriptors_for_connections(serve):
-    """Of 128 descriptors, the logs get 64 and the process keeps 16."""
+def serve_with_128_descriptors(serve, names):
+    """Start a broker with a listener for each name."""
     program = ("sh", "-c", 'ulimit -n 128 && exec "$@"', "sh", sys.executable, "-m", "tautolog")
     settings = {
-        "listeners": "A://127.0.0.1:0,B://127.0.0.1:0",
-        "listener.security.protocol.map": "A:PLAINTEXT,B:PLAINTEXT",
+        "listeners": ",".join(f"{name}://127.0.0.1:0" for name in names),
+        "listener.security.protocol.map": ",".join(f"{name}:PLAINTEXT" for name in names),
     }
-    served = serve(settings=settings, program=program)
+    return serve(settings=settings, program=program)
+
+
+def test_listeners_share_all_file_descriptors_for_connections(serve):
+    """Of 128 descriptors, the logs get 64, the process keeps 16, and each listener needs one."""
+    served = serve_with_128_descriptors(serve, "AB")
     ports = ports_in(served.log_text())
     with ExitStack() as stack:
-        for name in "A" * 40 + "B" * 8:
+        for name in "A" * 40 + "B" * 6:
             assert stack.enter_context(LoginClient(ports[name])).is_served()
         assert not stack.enter_context(LoginClient(ports["B"])).is_served()
     assert 'listener=B limit="file descriptors"' in served.log_text()
+
+
+def test_clients_of_many_listeners_leave_the_logs_their_file_descriptors(serve):
+    served = serve_with_128_descriptors(serve, "ABCDEFGHI")
+    with ExitStack() as stack:
+        client = stack.enter_context(LoginClient(served.port))
+        while stack.enter_context(LoginClient(served.port)).is_served():
+            pass
+        assert client.create("orders", 70) == 0
+        assert [client.produce("orders", [b"x"], partition) for partition in range(70)] == [(0, 0)] * 70
 
 
 def test_node_without_permission_does_not_flood_the_log(serve):
