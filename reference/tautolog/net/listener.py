@@ -1,7 +1,7 @@
 """One listener: its connections, their limits and back-pressure, and its clean stop.
 
-A server may have several listeners. Each has its own limits, so that clients cannot use up the connections between brokers. A
-listener closes connections above the limit, idle connections, and connections of peers that do not read their answers.
+A server may have several listeners. The listeners for clients share their limits of connections, and the listener for nodes has none. A
+listener closes connections above a limit, idle connections, and connections of peers that do not read their answers.
 """
 
 from __future__ import annotations
@@ -33,7 +33,6 @@ class Limits(NamedTuple):
 
     socket_request_max_bytes: int = 104_857_600
     connections_max_idle_ms: int = 600_000
-    max_connections: int = 2_147_483_647
     of_clients: ClientLimits | None = None
     """The limits that all listeners for clients share."""
 
@@ -119,11 +118,7 @@ class Listener:
     def connected(self, connection: Connection) -> None:
         """Add a connection, or close it if there are too many."""
         self._connections[connection.peer.connection] = connection
-        most = self._limits.max_connections
-        if len(self._connections) > most:
-            self.say("warning", f"{connection.name}: one connection too many ({most} are allowed); it is closed")
-            connection.close()
-        elif self.client_limits is not None and (limit := self.client_limits.admit(self.now(), connection.peer)):
+        if self.client_limits is not None and (limit := self.client_limits.admit(self.now(), connection.peer)):
             self.say(audit.AUDIT, audit.line("connection-refused", connection.peer, limit=limit))
             connection.close()
 

@@ -220,7 +220,6 @@ def _limits(broker: Broker, most: int) -> Limits:
     return Limits(
         broker.config.get_int("socket.request.max.bytes"),
         broker.config.get_int("connections.max.idle.ms"),
-        most,
         ClientLimits(broker, descriptors=most),
     )
 

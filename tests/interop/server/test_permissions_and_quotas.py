@@ -127,12 +127,13 @@ def serve_with_128_descriptors(serve, names):
     return serve(settings=settings, program=program)
 
 
-def test_listeners_share_all_file_descriptors_for_connections(serve):
+@pytest.mark.parametrize("on_a", [0, 40])
+def test_listeners_share_all_file_descriptors_for_connections(serve, on_a):
     """Of 128 descriptors, the logs get 64, the process keeps 16, and each listener needs one."""
     served = serve_with_128_descriptors(serve, "AB")
     ports = ports_in(served.log_text())
     with ExitStack() as stack:
-        for name in "A" * 40 + "B" * 6:
+        for name in "A" * on_a + "B" * (46 - on_a):
             assert stack.enter_context(LoginClient(ports[name])).is_served()
         assert not stack.enter_context(LoginClient(ports["B"])).is_served()
     assert 'listener=B limit="file descriptors"' in served.log_text()

@@ -312,17 +312,11 @@ def test_large_frame_behind_a_waiting_request_is_read_later(run):
     run(scenario())
 
 
-def test_excess_and_idle_connections_are_closed(run, monkeypatch):
+def test_idle_connections_are_closed(run, monkeypatch):
     async def scenario():
         monkeypatch.setattr(listener_module, "SWEEP_MS", 10)
-        async with SmallServer(
-            listeners={"PLAINTEXT": Limits(max_connections=1, connections_max_idle_ms=60_000)}
-        ) as server:
+        async with SmallServer(listeners={"PLAINTEXT": Limits(connections_max_idle_ms=60_000)}) as server:
             first = await server.client()
-            await first.receive(first.heartbeat(1))
-            second = await server.client()
-            assert await second.reader.read() == b""
-            assert "one connection too many (1 are allowed)" in server.said[0][1]
             await first.receive(first.heartbeat(1))
             server.later_ms = 60_001
             assert await first.reader.read() == b""
