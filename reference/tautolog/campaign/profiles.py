@@ -47,7 +47,7 @@ class Profile:
     group_protocol: str = "classic"
     """The protocol of the groups: `classic`, `consumer` (KIP-848), `mixed` (both), `share` (KIP-932) or `streams` (KIP-1071)."""
     small: bool = False
-    """Whether the only clients are a producer and one small group, which send and poll about twice a second."""
+    """Whether the only clients are a producer and one small group, which pause for 0.2 to 1 second, times `slowdown`."""
     slowdown: int = 1
     """Multiplies the pauses and the fetch waits of a small workload. The faults stay, so a campaign tries more of them in a second."""
     maintenance: bool = False
