@@ -19,8 +19,7 @@ from tautolog.sim.scheduler import MILLISECOND
 def run():
     """A run that shows a known bug: what was seen of it, and its result."""
     watch = Watch()
-    violated = run_plan(known_bug("KIP_101_TRUNCATE_BY_EPOCH"))
-    return watch, run_plan(violated.plan, watch)
+    return watch, run_plan(known_bug("KIP_101_TRUNCATE_BY_EPOCH"), watch)
 
 
 @pytest.fixture(scope="module")
