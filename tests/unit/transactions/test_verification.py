@@ -55,3 +55,10 @@ def test_request_with_two_epochs_opens_no_transaction_that_never_ends(world):
 @pytest.mark.parametrize(("sequences", "error"), [((0, 1), 0), ((7, 0), ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)])
 def test_first_of_two_batches_for_a_partition_must_have_sequence_zero(world, sequences, error):
     assert produce(world, 12, *map(batch, sequences)) == [error] * 2
+
+
+def test_second_batch_for_a_partition_does_not_pass_a_damaged_first_one(world):
+    damaged = batch(0)
+    damaged.records = bytearray(damaged.records)
+    damaged.records[-1] ^= 1
+    assert produce(world, 12, damaged, batch(1)) == [ErrorCode.CORRUPT_MESSAGE, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]

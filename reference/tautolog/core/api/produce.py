@@ -117,6 +117,8 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
             if appended.error:
                 refused = True
                 earlier.add(topic, data, appended.error, now.monotonic_ms)
+                if body.transactional_id is not None:  # `verified` checks only the first batch for a partition
+                    outside.setdefault((name, data.index), ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
             answers.append(_answer(data.index, appended))
         topics.append(TopicProduceResponse(topic.name, topic.topic_id, answers))
         late += [(partition, end_offset, answers[place]) for partition, end_offset, place in uncommitted]
