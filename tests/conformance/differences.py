@@ -63,6 +63,12 @@ DIFFERENCES: list[Difference] = [
         "larger than the quota of a whole window.",
     ),
     Difference(
+        "static_member_returns_between_cooperative_rebalances",
+        "/1/answer/*",
+        "A static member gives up partitions in a cooperative rebalance, and restarts before it joins again. Tautolog starts the second "
+        "rebalance. Kafka does not, so nobody reads these partitions until the group changes again.",
+    ),
+    Difference(
         "consumer_group_commits_of_old_epochs",
         "/9/answer/topics/0/partitions/0/error_code",
         "A member of a consumer group (KIP-848) cannot commit the offset of a partition that it has lost: STALE_MEMBER_EPOCH. Kafka "

@@ -13,6 +13,7 @@ from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequest
 from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from tautolog.core.messages.list_groups import ListGroupsRequest
 from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+from tautolog.sim.clients.protocol import Subscription, write_assignment, write_subscription
 
 SESSION = 20000
 NOTHING = b"\0\0" + b"\0\0\0\0" + b"\xff\xff\xff\xff"
@@ -333,6 +334,19 @@ def static_follower_with_another_subscription(talk: Talk) -> None:
     talk.receive("b")
     join(talk, group, "c", instance="s", data=SOMETHING)
     beat(talk, group, again.generation_id, one)
+
+
+@conversation
+def static_member_returns_between_cooperative_rebalances(talk: Talk) -> None:
+    """A member must give up partition 1, and then ask for the rebalance that assigns it again. It restarts before it has asked."""
+    ready(talk)
+    for kept in ([0, 1], [0]):
+        group = talk.group(f"keeps-{len(kept)}")
+        owns_two = write_subscription(Subscription(["t"], None, [("t", 0), ("t", 1)]))
+        first = talk.quietly(join_request(group, instance="i1", data=owns_two), 9, "a")
+        given = {first.member_id: write_assignment([("t", index) for index in kept])}
+        talk.quietly(sync_request(group, first.generation_id, first.member_id, given, instance="i1"), 5, "a")
+        join(talk, group, "b", instance="i1", data=SOMETHING)
 
 
 @conversation

@@ -22,7 +22,8 @@ from typing import ClassVar, Final
 from tautolog.core.errors import ErrorCode, InvariantBroken
 from tautolog.core.groups.group import CONSUMER, Group
 from tautolog.core.groups.members import Member, Protocols
-from tautolog.core.groups.subscription import topics_of
+from tautolog.core.groups.subscription import owned_by, read_assignment, topics_of
+from tautolog.core.records.errors import RecordsError
 from tautolog.core.timers import Timer
 
 
@@ -290,6 +291,21 @@ class ClassicGroup(Group):
                 return
             names.extend(topics)
         self.subscribed = frozenset(names)
+
+    def owes_rebalance(self, member: Member) -> bool:
+        """Whether the member has to give up a partition that no other member has got.
+
+        This is the first half of a cooperative rebalance (KIP-429). The member must start the second half by joining again.
+        """
+        if self.protocol_type != CONSUMER:
+            return False
+        try:
+            given_up = set(owned_by(member.metadata(self.protocol_name))) - set(read_assignment(member.assignment))
+            for other in self.members.values() if given_up else ():
+                given_up.difference_update(read_assignment(other.assignment))
+        except RecordsError:  # the clients use another format
+            return False
+        return bool(given_up)
 
     def is_subscribed(self, topic: str) -> bool:
         """Return whether the group reads this topic. If its topics are unknown, the answer is yes."""

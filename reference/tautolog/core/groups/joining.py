@@ -3,7 +3,8 @@
     a dynamic member     joins twice: the first answer contains its member id (MEMBER_ID_REQUIRED, from version 4, KIP-394),
                          and it joins again with this id; so a client that stops in between leaves no member in the group
     a static member      joins once, with its instance id; a new process with the same instance id replaces the old one,
-                         which is then fenced (KIP-345); there is no rebalance if the group is Stable and its protocol stays
+                         which is then fenced (KIP-345); there is no rebalance if the group is Stable, its protocol stays,
+                         and the old process did not owe one
     a known member       joins again because of a rebalance, because its metadata has changed, or because it is the leader
                          and wants a rebalance; otherwise it gets the current generation
 
@@ -149,11 +150,15 @@ class Joining:
     def _replace_static_member(
         self, group: ClassicGroup, applicant: Applicant, instance_id: str, member_id: str
     ) -> JoinGroupResponse | None:
-        """A static member has restarted: it gets a new member id and keeps its assignment. The old process is fenced."""
+        """A static member has restarted: it gets a new member id and keeps its assignment. The old process is fenced.
+
+        The new process does not know that the old one owed a rebalance. Kafka then leaves the released partitions without an owner.
+        """
         leader_before = group.leader_id or ""
         old, member = group.rename_static(instance_id, member_id)
         self._update(group, member, applicant)
-        if group.state is not GroupState.STABLE or group.select_protocol() != group.protocol_name:
+        unchanged = group.state is GroupState.STABLE and group.select_protocol() == group.protocol_name
+        if not unchanged or group.owes_rebalance(old):
             self._rebalances.dismiss(old, ErrorCode.FENCED_INSTANCE_ID)
             self._rebalances.expect(group, member, member.session_timeout_ms)
             self._rebalances.park_join(member, applicant.parked)
