@@ -26,6 +26,10 @@ def test_rare_run_raises_no_false_alarm(profile, seed):
     assert failures(attrs.evolve(PROFILES[profile], slowdown=1), [seed]) == []  # these seeds were found at this pace
 
 
+def test_static_member_that_misses_a_rebalance_raises_no_false_alarm():
+    assert failures(PROFILES["small-cluster"], [1234]) == []
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize("first", range(0, 2000, 50))
 def test_two_thousand_seeds_of_a_cluster_hold(first):

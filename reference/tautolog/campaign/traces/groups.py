@@ -10,6 +10,9 @@ has the changes that are in this log at the end of the run. A member joins or le
 In the model, a rebalance begins when a member joins, leaves or revokes the partition. A member may also join again because an answer was
 lost or a topic has more partitions. Then the trace has another process that joins and leaves at once. If no new generation begins, the
 member starts the partition again at the committed offset. For the model, this is a new process that takes its place.
+
+As in Kafka, a static member stays in its group if it misses a rebalance. It then still reads its old partitions, which the leader of the
+group does not know. The model has no such member, so the trace ends before its next poll.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 
 from tautolog.core.groups.classic_group import ClassicGroup, GroupState
+from tautolog.core.messages.join_group import JoinGroupRequest
 from tautolog.core.messages.offset_commit import OffsetCommitRequest
 from tautolog.sim.clients.consumer import Assigned, Committing, Consumer, ConsumerEvent, Revoked
 from tautolog.sim.clients.fetching import Consumed
@@ -52,6 +56,8 @@ class Event:
     listed: Mapping[str, list[TopicPartition]] = attrs.field(factory=dict)
     """For each member of a generation: the partitions that it owned when it joined."""
     assigned: Mapping[str, list[TopicPartition]] = attrs.field(factory=dict)
+    absent: frozenset[str] = frozenset()
+    """The static members of a generation that have not joined it."""
     place: Place | None = None
 
 
@@ -62,14 +68,20 @@ class Known:
     members: tuple[int, tuple[str, ...]] = (0, ())
     """The last generation with an assignment, and its members."""
     offsets: dict[TopicPartition, Any] = attrs.field(factory=dict)
+    absent: frozenset[str] = frozenset()
+    """The members that have not joined the last rebalance."""
 
 
 def _offsets(group: ClassicGroup) -> dict[TopicPartition, Any]:
     return {(topic, number): at for topic, partitions in group.offsets.items() for number, at in partitions.items()}
 
 
-def _changed_members(group: ClassicGroup, known: Known) -> Iterator[dict[str, Any]]:
+def _changed_members(group: ClassicGroup, known: Known, message: Any) -> Iterator[dict[str, Any]]:
     """The new generation of a group, or its new members."""
+    if group.state is GroupState.PREPARING_REBALANCE:
+        known.absent = frozenset(name for name, member in group.members.items() if member.join is None)
+    elif isinstance(message, JoinGroupRequest):
+        known.absent -= {message.member_id}
     members = group.generation, tuple(group.members)
     if group.state is GroupState.STABLE and known.members != members:
         yield {
@@ -80,6 +92,7 @@ def _changed_members(group: ClassicGroup, known: Known) -> Iterator[dict[str, An
                 for name, member in group.members.items()
             },
             "assigned": {name: read_assignment(member.assignment) for name, member in group.members.items()},
+            "absent": known.absent,
         }
         known.members = members
     elif group.state is GroupState.EMPTY and known.members[1]:
@@ -122,7 +135,7 @@ class GroupsTrace:
                 members = (group.generation, tuple(group.members)) if group.state is GroupState.STABLE else (0, ())
                 self._known[group] = Known(members, _offsets(group))
                 continue
-            changes = [*_changed_members(group, known), *_changed_offsets(group, known, message)]
+            changes = [*_changed_members(group, known, message), *_changed_offsets(group, known, message)]
             partition = broker.groups.journal.partition(group.group_id) if changes else None
             if partition is not None:
                 place = partition.index, partition.leader_epoch, partition.log.end_offset
@@ -254,8 +267,16 @@ class _Writer:
 
     def lines(self, events: list[Event]) -> Iterator[dict[str, Any]]:
         """The lines of the trace."""
+        # members that have missed a rebalance, and whose last join did not list the partition
+        unknown: set[str] = set()
         for event in events:
-            if event.action == "begin" and len(self.generations) == MOST_GENERATIONS:
+            if event.action == "begin":
+                if len(self.generations) == MOST_GENERATIONS:
+                    return
+                unknown.update(name for name in event.absent if self._at not in event.listed.get(name, ()))
+            elif event.action == "sync":
+                unknown.discard(event.member)
+            elif event.action == "poll" and self._at in event.offsets and self._owners.get(event.node) in unknown:
                 return
             for line in getattr(self, f"_{event.action}")(event):
                 yield {**line, "node": event.node, "time": event.time_ns}
