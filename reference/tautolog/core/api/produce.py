@@ -71,7 +71,6 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
     """Append the records, except those outside of their transaction."""
     body = request.body
     assert isinstance(body, ProduceRequest)
-    by_id = request.version >= _IDS_SINCE
     whole = _refusal_of_all(body)
     wary = bool(whole) or request.version < _ZSTD_SINCE or not -1 <= body.acks <= 1
     partitions, earlier, now = broker.replicas.partitions, broker.refused_batches, broker.now
@@ -83,7 +82,7 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
     refused = False
     for topic in body.topic_data:
         name, unknown = topic.name, ErrorCode.NONE
-        if by_id:
+        if request.version >= _IDS_SINCE:
             known = broker.image.by_id.get(topic.topic_id)
             if known is None:
                 unknown = ErrorCode.UNKNOWN_TOPIC_ID
