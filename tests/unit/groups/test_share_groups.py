@@ -284,13 +284,19 @@ def test_group_has_one_type():
     assert ShareMember(world, "a", "t", group_id="other").beat().error_code == ErrorCode.GROUP_ID_NOT_FOUND
 
 
-def test_repeated_deletion_does_not_remove_the_states_of_a_new_member():
+def world_with_a_failed_deletion():
+    """The share coordinators are not ready, so the group coordinator will repeat the deletion of the group."""
     world = world_of()
     member = ShareMember(world, "a", "t")
     settle(member)
     member.request(-1)
     world.others.failing = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
     world.ask("delete_groups", 2, DeleteGroupsRequest(["g"]))
+    return world
+
+
+def test_repeated_deletion_does_not_remove_the_states_of_a_new_member():
+    world = world_with_a_failed_deletion()
     world.others.failing = None
     topic = AlterShareGroupOffsetsRequestTopic("t", [AlterShareGroupOffsetsRequestPartition(0, 7)])
     altered = world.ask("alter_share_group_offsets", 0, AlterShareGroupOffsetsRequest("g", [topic]))
@@ -316,12 +322,7 @@ def test_group_can_be_deleted_if_it_has_missed_the_deletion_of_its_topic():
 
 @pytest.mark.parametrize("replaced_by", ["a second deletion", "a new leader epoch"])
 def test_repeated_deletion_does_not_remove_the_states_of_a_group_that_was_replaced(replaced_by):
-    world = world_of()
-    member = ShareMember(world, "a", "t")
-    settle(member)
-    member.request(-1)
-    world.others.failing = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-    world.ask("delete_groups", 2, DeleteGroupsRequest(["g"]))
+    world = world_with_a_failed_deletion()
     world.others.failing = None
     if replaced_by == "a second deletion":
         world.ask("delete_groups", 2, DeleteGroupsRequest(["g"]))
@@ -336,12 +337,7 @@ def test_repeated_deletion_does_not_remove_the_states_of_a_group_that_was_replac
 
 
 def test_former_coordinator_does_not_repeat_its_deletion(monkeypatch):
-    world = world_of()
-    member = ShareMember(world, "a", "t")
-    settle(member)
-    member.request(-1)
-    world.others.failing = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-    world.ask("delete_groups", 2, DeleteGroupsRequest(["g"]))
+    world = world_with_a_failed_deletion()
     list(world.wait(0))
     world.others.failing = None
     monkeypatch.setattr(world.groups.journal, "partition", lambda _: None)  # the partition has moved away
