@@ -26,7 +26,7 @@ check: $(READY)
 
 nightly: $(READY)
 	@$(INSTALL) --group nightly
-	@HYPOTHESIS_PROFILE=nightly $(BIN)/python -m pytest -n 2 --dist worksteal
+	@HYPOTHESIS_PROFILE=nightly $(BIN)/python -m pytest -n 2 --dist worksteal --timeout 7200
 	@cd tests && ../$(BIN)/python -m conformance.runner record
 	@$(BIN)/python -m benchmarks.injected_bugs --shrink
 

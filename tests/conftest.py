@@ -8,6 +8,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from support.served import Served
+from tautolog.core.runtime import Runtime
 
 collect_ignore_glob = ["support/*", "conformance/conversations/*", "conformance/[!t]*.py", "conformance/talk.py"]
 
@@ -23,6 +24,22 @@ def _small_heap():
     """Hide the objects of earlier modules from the garbage collector. With them, each full collection takes about a second."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(autouse=True)
+def contained(monkeypatch):
+    """The exceptions that nodes in this process have contained. A test that expects some must take them out of the list."""
+    found = []
+    contain = Runtime.contain
+
+    def recording(runtime, what, error):
+        contain(runtime, what, error)
+        found.append(error)
+
+    monkeypatch.setattr(Runtime, "contain", recording)
+    yield found
+    if found:
+        raise AssertionError("a node has contained an exception") from found[0]
 
 
 def factory(folder):

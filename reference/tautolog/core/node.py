@@ -122,6 +122,15 @@ class Report:
 
 
 @attrs.frozen
+class Contained:
+    """A bug has raised `error` in `what`, and the node continues. A server logs and counts it. A test or a simulation fails."""
+
+    what: str
+    error: Exception
+    after: Durable = Durable.NOTHING
+
+
+@attrs.frozen
 class Disconnect:
     """Close the connection of this peer, because it violated the protocol. The log gets `reason`, unless it is empty."""
 
@@ -222,7 +231,7 @@ class Left:
     after = Durable.DATA
 
 
-Effect: TypeAlias = Reply | Report | Disconnect | Mute | Synced | Call | Ready | Left
+Effect: TypeAlias = Reply | Report | Contained | Disconnect | Mute | Synced | Call | Ready | Left
 Outcome: TypeAlias = Answer | Failure
 
 

@@ -13,12 +13,26 @@ from functools import partial
 from typing import NamedTuple, TypeAlias
 
 from tautolog.core.configs.loggers import Loggers
-from tautolog.core.errors import ErrorCode
+from tautolog.core.errors import ErrorCode, InvariantBroken
 from tautolog.core.messages._base import Message
-from tautolog.core.node import Answer, Call, Durable, Effect, Failure, Outcome, Peer, Reply, Report, Synced, Token
-from tautolog.core.ports import Chance, Instant, Storage
+from tautolog.core.node import (
+    Answer,
+    Call,
+    Contained,
+    Durable,
+    Effect,
+    Failure,
+    Outcome,
+    Peer,
+    Reply,
+    Report,
+    Synced,
+    Token,
+)
+from tautolog.core.ports import Chance, Instant, NewerDataError, Storage, SyncFailed
 from tautolog.core.protections import Protection
 from tautolog.core.situations import Situation
+from tautolog.core.slices import Slices
 from tautolog.core.timers import Action, Timer, Timers
 from tautolog.core.traffic import Traffic
 
@@ -63,6 +77,7 @@ class Runtime:
         self.chance = chance
         self.now = Instant(0, 0)
         self.timers = Timers()
+        self.slices = Slices(self.timers, lambda: self.now, self.contain)
         self.outbox: list[Effect] = []
         self.loggers = Loggers()
         self.traffic: defaultdict[bytes, Traffic] | None = None
@@ -90,6 +105,16 @@ class Runtime:
         """Write one line to the log, if the level of the root logger permits it."""
         if self.loggers.says(level):
             self.outbox.append(Report(level, text))
+
+    def contain(self, what: str, error: Exception) -> None:
+        """Report an exception that `what` has raised, and continue. The caller then mends what may be half changed.
+
+        A failed sync, a broken invariant of replicated state and the data of a newer program are raised again, because a node that
+        continued after them could acknowledge records that it does not have.
+        """
+        if isinstance(error, (SyncFailed, InvariantBroken, NewerDataError)):
+            raise error
+        self.outbox.append(Contained(what, error))
 
     def when_durable(self, action: Action, after: Durable = Durable.METADATA, *, forced: bool = True) -> None:
         """Run `action` when all data written so far is durable: the whole disk, or only the metadata folder.

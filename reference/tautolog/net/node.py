@@ -10,6 +10,7 @@ no more input, and its effects are dropped.
 from __future__ import annotations
 
 import asyncio
+import traceback
 from collections import deque
 from collections.abc import Callable
 from enum import StrEnum
@@ -19,6 +20,7 @@ from tautolog.core.errors import InvariantBroken, ProtocolError
 from tautolog.core.node import (
     METADATA_FOLDER,
     Call,
+    Contained,
     Disconnect,
     Durable,
     Effect,
@@ -112,6 +114,8 @@ class Driver:
         self.left: Callable[[], None] = lambda: None
         self.meter: Meter | None = None
         """If there is a meter, the connections pass their requests to it, and it calls `receive`."""
+        self.stops_on_bugs = False
+        """Whether a contained exception stops the node, too, so that no test or simulation can miss it."""
         self._node = node
         self._storage = storage
         self._fsync = fsync
@@ -188,6 +192,14 @@ class Driver:
         self.failure = error
         self.close()
         self._failed(error)
+
+    def contain(self, what: str, error: Exception) -> None:
+        """Log an exception that has ended only `what`."""
+        if self.stops_on_bugs:
+            self.fail(error)
+            return
+        trace = "".join(traceback.format_exception(error))
+        self.say("error", f"{what} failed because of a bug in Tautolog; the node continues\n{trace}")
 
     def leave(self) -> None:
         """Let other nodes take over from this one. `left` is called when the node can stop."""
@@ -288,6 +300,8 @@ class Driver:
                 self.left()
             elif type(effect) is Disconnect:
                 self.disconnect(effect.peer, effect.reason)
+            elif type(effect) is Contained:
+                self.contain(effect.what, effect.error)
             elif type(effect) is Mute:
                 self.mute(effect.peer, effect.milliseconds)
             else:

@@ -95,6 +95,7 @@ class ServerProcess(Process):
         self.node = self._make(self.disk, self)
         endpoints = [endpoint(name, port) for name, port in self.listeners.items()]
         server = Server(self.node, self.disk, endpoints, fsync=self.fsync, now=self.instant, say=self.report)
+        server.driver.stops_on_bugs = True
         loop.add_signal_handler(signal.SIGTERM, server.stop)
         return await server.run(self._joined)
 
