@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import gc
 import logging
+import os
 import resource
 import signal
 import socket
@@ -43,6 +44,8 @@ _log = logging.getLogger("tautolog")
 LATE_S = 5.0
 WAITING = "waiting for the cluster: more than half of controller.quorum.voters must run, and this node must reach them"
 """The warning of a node of a cluster that is not ready after `LATE_S`."""
+STOP_ON_BUG = "TAUTOLOG_STOP_ON_BUG"
+"""With this environment variable at 1, a contained exception stops the node. Tests set it, so that no bug hides in a log."""
 _LEVELS = {"info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 
 
@@ -173,6 +176,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
                 say=_say,
                 secured=listeners.secured(),
             )
+            server.driver.stops_on_bugs = os.environ.get(STOP_ON_BUG) == "1"
             _observe(options, broker, server, stack)
             for number in (signal.SIGTERM, signal.SIGINT):
                 loop.add_signal_handler(number, server.stop)
