@@ -89,6 +89,13 @@ class Lifecycle:
         )
         self._channel.send(*REGISTRATION, body, self._registered)
 
+    def reload(self) -> None:
+        """Continue after an exception, which may have left this broker without a next heartbeat."""
+        if self.epoch < 0:
+            self.start()
+        else:
+            self._metadata.when(self.epoch + 1, self._caught_up)
+
     def _previous_epoch(self) -> int:
         """Return the broker epoch before the restart, or -1 if the disk may have lost data since then."""
         storage = self._runtime.storage

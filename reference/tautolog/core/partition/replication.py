@@ -34,6 +34,7 @@ class Replication:
         self._metadata = metadata
         self._config = config
         self._node_id = node_id
+        self._partitions = partitions
         self._isr_changes = IsrChanges(runtime, channel, metadata, config, partitions, node_id=node_id)
         self._followers = Followers(runtime, metadata, config, partitions, self._isr_changes.caught_up)
         self._fetchers: dict[int, Fetcher] = {}
@@ -42,6 +43,17 @@ class Replication:
     def start(self) -> None:
         """Start the periodic checks."""
         self._isr_changes.start()
+
+    def reload(self) -> None:
+        """Start again after an exception, which may have left a fetcher without a next fetch.
+
+        New fetchers begin new sessions. The old ones have no partitions, so they end with their last answer.
+        """
+        for partition in list(self._copied):
+            self._stop_copying(partition)
+        self._fetchers.clear()
+        for partition in list(self._partitions.values()):
+            self.placed(partition)
 
     @property
     def gone(self) -> set[int]:

@@ -136,6 +136,19 @@ class Quorum(Member):
             self.role.end_epoch()
             self.resign()
 
+    def reload(self) -> None:
+        """Continue as an ordinary member after an exception.
+
+        A leader resigns, because the state of its controller may be half changed. The next leader builds this state from the log. A
+        single voter elects itself again. Another member starts to fetch again.
+        """
+        if isinstance(self.role, Leader):
+            self.role.end_epoch()
+            self.enter(self.epoch)
+        role = Follower(self)
+        self._become(role)
+        role.start(STAGGER_MS if len(self.voters) == 1 else None)
+
     # for other parts of the node
 
     @property
