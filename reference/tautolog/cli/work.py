@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import importlib
+import io
 import logging
 import signal
 import sys
@@ -63,6 +64,8 @@ def work(
     MODULE is a Python module in the working directory, and WORKER is a Worker in it. Example: shop:worker. The command prints one
     line when the worker is ready. SIGTERM or Ctrl-C stops it cleanly, with exit code 0.
     """
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)  # in a pipe, Python would hold back what handlers print
     logging.basicConfig(level=log_level.upper(), format="%(asctime)s %(levelname)s %(message)s")
     if log_level != "info":
         logging.getLogger("aiokafka").setLevel(logging.CRITICAL)  # the worker logs the important errors itself

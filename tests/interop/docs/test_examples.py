@@ -2,12 +2,15 @@
 
 import os
 import re
+import select
 import shlex
 import sqlite3
 import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
+
+import pytest
 
 from support.served import TIMEOUT_S, Program, wait_for
 
@@ -28,15 +31,24 @@ def test_readme_client(serve, tmp_path):
         client.terminate()
 
 
-def test_worker(serve, tmp_path):
+def next_line(program):
+    """The next line that a program prints. Its pipe must have no buffer, which `select` would not see."""
+    assert select.select([program.stdout], [], [], TIMEOUT_S)[0], "the program printed nothing in time"
+    return program.stdout.readline()
+
+
+@pytest.mark.parametrize("options", [[], ["--scale", "2"]])
+def test_worker(serve, tmp_path, monkeypatch, options):
     broker = serve()
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
     (tmp_path / "shop.py").write_text(python_example("docs/how-to/write-a-worker.md"), encoding="utf-8")
     tautolog, environment = [sys.executable, "-m", "tautolog"], {**os.environ, "TAUTOLOG_BOOTSTRAP": broker.bootstrap}
-    with Program([*tautolog, "work", "shop:worker"], cwd=tmp_path, env=environment, stdout=subprocess.PIPE) as worker:
-        assert worker.stdout.readline().startswith(b"order-processor is ready: orders from ")
+    work = [*tautolog, "work", "shop:worker", *options]
+    with Program(work, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, bufsize=0) as worker:
+        assert next_line(worker).startswith(b"order-processor is ready: orders from ")
         order = b'{"id": 1, "amount": 20}\n'
         subprocess.run([*tautolog, "produce", "orders"], env=environment, input=order, check=True, timeout=TIMEOUT_S)
-        assert worker.stdout.readline() == b"None {'id': 1, 'amount': 20}\n"
+        assert next_line(worker) == b"None {'id': 1, 'amount': 20}\n"
         worker.terminate()
 
 
