@@ -54,7 +54,7 @@ def backup(topic: str, file: str, *, cluster: Cluster) -> None:
         config = {"isolation_level": "read_committed", "auto_offset_reset": "none", "allow_auto_create_topics": False}
         with cluster.consumer(**config) as consumer:
             count = backup_file.write(out, header, _consume(consumer, starts, ends))
-    click.echo(f"saved {printing.count(count, 'record')} of topic {topic}", err=file == "-")
+    printing.line(f"saved {printing.count(count, 'record')} of topic {topic}", err=file == "-")
 
 
 @contextmanager
@@ -104,10 +104,7 @@ def _describe(
     starts, ends = positions.bounds(admin, list(partitions), committed=True)
     for place, entry in partitions.items():
         if ends[place] < (entry["end"] or 0):
-            click.echo(
-                f"tautolog: partition {place.partition} is saved up to an open transaction at offset {ends[place]}",
-                err=True,
-            )
+            printing.problem(f"partition {place.partition} is saved up to an open transaction at offset {ends[place]}")
     copies = min(len(entry["replicas"]) for entry in partitions.values())  # a moving partition has more
     return Header(topic, len(partitions), copies, configs), starts, ends
 
@@ -180,7 +177,7 @@ def restore(
     content = backup_file.verify(file, name)
     saved, records = content.header, printing.count(content.records, "record")
     if check:
-        click.echo(
+        printing.line(
             f"{name} is complete: topic {saved.topic}, {printing.count(saved.partitions, 'partition')}, {records}"
         )
         return
@@ -204,15 +201,13 @@ def restore(
             _produce(cluster, topic, content, backup_file.read(file, name))
             change_configs(admin, cluster, topic, {key: wanted.get(key) for key in temporary})
         except BaseException:
-            click.echo(f"tautolog: topic {topic} is incomplete: delete it before you restore it again", err=True)
+            printing.problem(f"topic {topic} is incomplete: delete it before you restore it again")
             raise
-    click.echo(f"restored {records} to topic {topic}")
+    printing.line(f"restored {records} to topic {topic}")
     retention_ms = int(effective.get("retention.ms", -1))
     if "delete" in effective.get("cleanup.policy", "delete") and 0 <= retention_ms < _age_ms(content.oldest_ms):
         advice = "to keep them, restore with --config retention.ms=-1"
-        click.echo(
-            f"tautolog: the cluster will delete the records that are older than retention.ms; {advice}", err=True
-        )
+        printing.problem(f"the cluster will delete the records that are older than retention.ms; {advice}")
 
 
 def _age_ms(timestamp: int | None) -> float:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from tautolog.cli import printing
 from tautolog.cli.errors import DONE, Usage
 from tautolog.cli.models import events, write
 from tautolog.cli.printing import show, show_json
@@ -54,7 +55,7 @@ def _show(bug: Bug, page: Path | None, *, as_json: bool) -> None:
 
     model = load(bug.model).without(bug.fix)
     if bug.nightly:
-        click.echo("this bug needs a large instance; the search takes some time", err=True)
+        printing.line("this bug needs a large instance; the search takes some time", err=True)
     found = _search(bug, model)
     assert found.trace is not None
     if page is not None:
@@ -91,23 +92,23 @@ def _print(bug: Bug, model: Model, found: Exploration) -> None:
     from tautolog.cli.explore import print_trace
 
     bounds = " ".join(f"{name}={number}" for name, number in bug.bounds.items())
-    click.echo(f"{bug.title} (without {bug.fix})\n")
-    click.echo(textwrap.fill(bug.description, 100))
-    click.echo(f"\nsources: {bug.reported}")
-    click.echo(f"explore: tautolog explore {bug.model} --bound {bounds} --without {bug.fix}")
+    printing.lines(f"{bug.title} (without {bug.fix})\n")
+    printing.lines(textwrap.fill(bug.description, 100))
+    printing.lines(f"\nsources: {bug.reported}")
+    printing.line(f"explore: tautolog explore {bug.model} --bound {bounds} --without {bug.fix}")
     if bug.obligation:
         proof = bug.proof or bug.model
-        click.echo(f"prove:   tautolog prove {proof} --without {bug.fix}")
-        click.echo(f"         this obligation fails: {bug.obligation}")
+        printing.line(f"prove:   tautolog prove {proof} --without {bug.fix}")
+        printing.line(f"         this obligation fails: {bug.obligation}")
     else:
-        click.echo(f"prove:   no obligation fails, {_why_no_obligation(model, bug)}")
+        printing.line(f"prove:   no obligation fails, {_why_no_obligation(model, bug)}")
     if (plan := known_bug(bug.fix)) is not None:
-        click.echo(f"run:     tautolog replay {bug.fix}")
-        click.echo("         these faults show the bug in the broker:")
+        printing.line(f"run:     tautolog replay {bug.fix}")
+        printing.line("         these faults show the bug in the broker:")
         for fault in plan.faults:
-            click.echo(f"         {fault}")
+            printing.line(f"         {fault}")
         for text in _changed(plan):
-            click.echo(f"         with {text}")
+            printing.line(f"         with {text}")
     print_trace(model, found)
 
 

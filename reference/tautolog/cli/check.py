@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 from collections.abc import Iterator
@@ -11,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from tautolog.cli import printing
 from tautolog.cli.errors import Usage, abandon_output
 
 if TYPE_CHECKING:
@@ -95,7 +95,7 @@ def check(
     try:
         if as_json:
             document = {"verdict": str(worst), "files": [result.as_json() for result in results]}
-            click.echo(json.dumps(document))
+            printing.json_line(document)
         elif len(results) == 1:
             print_verdict(results[0], certificate=certificate)
         else:
@@ -163,13 +163,12 @@ def _check_all(files: list[Path], options: Options, refused: list[Usage]) -> lis
     """Check many files on all cores. Files that cannot be checked are added to `refused`."""
     from concurrent.futures.process import BrokenProcessPool
 
-    from rich.console import Console
     from rich.progress import Progress
 
     from tautolog_checkers.files import check_file
 
     results: list[Checked] = []
-    console = Console(stderr=True)
+    console = printing.console(stderr=True)
     with Progress(console=console, disable=not console.is_terminal, transient=True) as progress:
         task = progress.add_task("checking", total=len(files))
         with _workers(min(len(files), os.cpu_count() or 1), options) as pool:
@@ -224,24 +223,26 @@ def print_verdict(result: Checked, *, certificate: bool = False, allowed: bool =
 
     verdict = result.verdict
     how = "; ".join(part for part in (verdict.model, verdict.algorithm, verdict.rules) if part)
-    click.echo(f"{result.file}: {verdict.outcome}" + (f" ({how})" if how else ""))
-    click.echo(f"  {abridged(verdict.reason)}")
+    printing.line(f"{result.file}: {verdict.outcome}" + (f" ({how})" if how else ""))
+    printing.line(f"  {abridged(verdict.reason)}")
     guarantee = broken_guarantee(verdict)
     if guarantee is not None:
-        click.echo(f"  broken guarantee: {guarantee}")
+        printing.line(f"  broken guarantee: {guarantee}")
     for name, count in verdict.anomalies.items():
         if not allowed and name not in verdict.forbidden:
             continue
-        click.echo(f"  {name}: {count}" + ("" if name in verdict.forbidden else " (allowed)"))
+        printing.line(f"  {name}: {count}" + ("" if name in verdict.forbidden else " (allowed)"))
         for anomaly in verdict.examples[name][:3]:
-            click.echo(f"    {abridged(anomaly.text)}")
+            printing.line(f"    {abridged(anomaly.text)}")
     if len(verdict.partitions) > 1:
         broken = [str(key) for key, outcome in verdict.partitions.items() if outcome != 0]
-        click.echo(f"  {len(verdict.partitions)} keys" + (f", not holding: {', '.join(broken[:20])}" if broken else ""))
+        printing.line(
+            f"  {len(verdict.partitions)} keys" + (f", not holding: {', '.join(broken[:20])}" if broken else "")
+        )
     if verdict.witness:
-        click.echo(f"  witness: operations {', '.join(map(str, verdict.witness))}")
+        printing.line(f"  witness: operations {', '.join(map(str, verdict.witness))}")
     for state in verdict.last_states:
-        click.echo(f"  {abridged(state.text)}")
+        printing.line(f"  {abridged(state.text)}")
     if certificate:
         _print_certificate("", verdict)
     _print_skipped(result)
@@ -250,14 +251,14 @@ def print_verdict(result: Checked, *, certificate: bool = False, allowed: bool =
 def _print_certificate(of: str, verdict: Verdict) -> None:
     """Print the order of a history that holds, or the reason why there is none."""
     if verdict.certificate:
-        click.echo(f"  {of}certificate: {' '.join(map(str, verdict.certificate))}")
+        printing.line(f"  {of}certificate: {' '.join(map(str, verdict.certificate))}")
     elif verdict.holds:
-        click.echo(f"  {of}certificate: none; sends and polls have no single order")
+        printing.line(f"  {of}certificate: none; sends and polls have no single order")
 
 
 def _print_skipped(result: Checked) -> None:
     if result.skipped:
-        click.echo(
+        printing.line(
             f"  {result.file}: {result.skipped} malformed events skipped; the first: {result.problems[0]}", err=True
         )
 
@@ -267,13 +268,11 @@ def _print_table(results: list[Checked], *, certificate: bool) -> None:
     from collections import Counter
 
     from rich.box import SIMPLE_HEAD
-    from rich.console import Console
     from rich.table import Column, Table
-    from rich.text import Text
 
     from tautolog_checkers.report.text import abridged
 
-    console = Console()
+    console = printing.console()
     if console.is_terminal:
         table = Table(Column("history", overflow="fold"), box=SIMPLE_HEAD, pad_edge=False)
         for name in ("verdict", "model", "operations", "seconds"):
@@ -281,10 +280,10 @@ def _print_table(results: list[Checked], *, certificate: bool) -> None:
         table.add_column("reason", overflow="fold")
         for result in results:
             verdict = result.verdict
-            outcome = Text(str(verdict.outcome), ("green", "yellow", "red")[verdict.outcome])
-            reason = Text("" if verdict.holds else abridged(verdict.reason))  # text of the history is no markup
+            outcome = printing.styled((str(verdict.outcome), ("green", "yellow", "red")[verdict.outcome]))
+            reason = "" if verdict.holds else abridged(verdict.reason)
             checked_by = f"{verdict.model}; {verdict.rules}" if verdict.rules else verdict.model
-            row = (Text(result.file), outcome, Text(checked_by), str(verdict.operations))
+            row = (result.file, outcome, checked_by, str(verdict.operations))
             table.add_row(*row, f"{verdict.check_seconds:.3f}", reason)
         console.print(table)
     else:
@@ -292,11 +291,13 @@ def _print_table(results: list[Checked], *, certificate: bool) -> None:
             verdict = result.verdict
             why = "" if verdict.holds else f": {abridged(verdict.reason)}"
             checked_by = f"; {verdict.rules}" if verdict.rules else ""
-            click.echo(
+            printing.line(
                 f"{result.file}: {verdict.outcome} ({verdict.model}, {verdict.operations} operations{checked_by}){why}"
             )
     counts = Counter(str(result.verdict.outcome) for result in results)
-    click.echo(f"{len(results)} histories: " + ", ".join(f"{count} {name}" for name, count in sorted(counts.items())))
+    printing.line(
+        f"{len(results)} histories: " + ", ".join(f"{count} {name}" for name, count in sorted(counts.items()))
+    )
     for result in results:
         if certificate:
             _print_certificate(f"{result.file}: ", result.verdict)

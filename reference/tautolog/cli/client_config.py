@@ -12,8 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-import click
-
+from tautolog.cli import printing
 from tautolog.cli.config_files import read_settings
 from tautolog.cli.errors import Usage
 from tautolog.core.configs import definitions
@@ -83,7 +82,7 @@ def try_login(security: ClientSecurity, connection: socket.socket, host: str) ->
 def unused(names: list[str]) -> None:
     """Warn about configs of the file that have no effect. They are no error, because other programs may use the file, too."""
     if names:
-        click.echo(f"tautolog: --command-config: this command does not use {', '.join(names)}", err=True)
+        printing.problem(f"--command-config: this command does not use {', '.join(names)}")
 
 
 def for_kafka_python(security: ClientSecurity) -> dict[str, Any]:

@@ -18,8 +18,7 @@ from tautolog.cli.reading.partitions import NOBODY, View, look
 from tautolog.cli.remote import Cluster, cluster_options
 
 if TYPE_CHECKING:
-    from rich.console import Group
-    from rich.table import Table
+    from rich.console import Group, RenderableType
 
 REFRESH_SECONDS: Final = 1.0
 ANSWER_MS: Final = 2_000
@@ -50,17 +49,16 @@ def cluster(*, cluster: Cluster, partitions: bool, as_json: bool) -> None:
 
 def _follow(link: Link, view: View) -> None:
     from rich.live import Live
-    from rich.text import Text
 
     pause = threading.Event()
     try:
-        with Live(drawn(view), auto_refresh=False) as live:
+        with Live(drawn(view), console=printing.console(), auto_refresh=False) as live:
             while True:
                 pause.wait(REFRESH_SECONDS)
                 try:
                     live.update(drawn(look(link)), refresh=True)
                 except Unanswered as error:
-                    live.update(Text(error.message), refresh=True)
+                    live.update(printing.styled(error.message), refresh=True)
     except KeyboardInterrupt:
         return
 
@@ -107,18 +105,17 @@ def document(view: View) -> dict[str, Any]:
 
 def drawn(view: View) -> Group:
     """Both tables for a terminal. Partitions with a problem come first, internal topics last. The number of rows depends on the terminal."""
-    from rich.console import Console, Group
-    from rich.text import Text
+    from rich.console import Group
 
     troubled = [partition for partition in view.partitions if not partition.healthy]
     ordered = sorted(view.partitions, key=lambda each: (each.healthy, each.topic.startswith("__")))
     brokers = printing.table(BROKERS, broker_rows(view))
-    room = max(3, Console().height - brokers.row_count - 8)
+    room = max(3, printing.console().height - brokers.row_count - 8)
     rows = partition_rows(attrs.evolve(view, partitions=ordered))
     summary = f"cluster {view.cluster_id}: {printing.count(len(rows), 'partition')}, "
     summary += f"{len(troubled)} without all replicas in sync" if troubled else "all replicas in sync"
     summary += "; there is no active controller" if view.controller == NOBODY else ""
-    parts: list[Text | Table] = [Text(summary), Text(), brokers, Text(), printing.table(PARTITIONS, rows[:room])]
+    parts: list[RenderableType] = [printing.styled(summary), "", brokers, "", printing.table(PARTITIONS, rows[:room])]
     if len(rows) > room:
-        parts.append(Text(f"… and {printing.count(len(rows) - room, 'more partition')}"))
+        parts.append(f"… and {printing.count(len(rows) - room, 'more partition')}")
     return Group(*parts)

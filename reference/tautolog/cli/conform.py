@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from tautolog.cli import printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.models import load_model
 from tautolog.cli.printing import count
@@ -38,15 +39,15 @@ def conform(trace: Path, *, model: str | None, without: tuple[str, ...]) -> int:
     except LanguageError as error:
         raise Usage(f"{trace}: {error}") from error
     if found.verdict == "violated":
-        click.echo(f"{trace}: line {found.line} is impossible in {text.name}: {found.reason}")
+        printing.line(f"{trace}: line {found.line} is impossible in {text.name}: {found.reason}")
         wrong = next(one for one in recording.events if one.line == found.line)
         for act in text.actions:
             if act.name in wrong.actions:
                 where = f" at {wrong.node}" if wrong.node else ""
-                click.echo(f"  {act.name}{where}: {act.meaning}")
+                printing.line(f"  {act.name}{where}: {act.meaning}")
         return VIOLATED
     if found.verdict == "unknown":
-        click.echo(f"{trace}: unknown: {found.reason}")
+        printing.line(f"{trace}: unknown: {found.reason}")
         return UNKNOWN
-    click.echo(f"{trace}: {count(found.events, 'event')}, conforms to {text.name}")
+    printing.line(f"{trace}: {count(found.events, 'event')}, conforms to {text.name}")
     return DONE

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from tautolog.cli import positions, records
+from tautolog.cli import positions, printing, records
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import Cluster, cluster_options
 from tautolog.cli.topic import HELP
@@ -219,7 +219,4 @@ class _Reader:
         try:
             self.consumer.commit({place: OffsetAndMetadata(offset, "", -1) for place, offset in done.items()})
         except CommitFailedError:
-            click.echo(
-                "tautolog: the group assigned the partitions to another member: some records may be printed again",
-                err=True,
-            )
+            printing.problem("the group assigned the partitions to another member: some records may be printed again")

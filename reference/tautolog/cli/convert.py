@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 
 
@@ -37,4 +38,4 @@ def convert(source: Path, target: Path, *, format_: str | None, lenient: bool) -
     except RecursionError:
         raise Usage(f"{target}: {source} has a value that is nested too deep for this format") from None
     skipped = f", {history.problems.count} malformed events skipped" if history.problems.count else ""
-    click.echo(f"{target}: {count} events{skipped}")
+    printing.line(f"{target}: {count} events{skipped}")

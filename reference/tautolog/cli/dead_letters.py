@@ -97,10 +97,6 @@ class DeadLetter:
         headers = {header: (value or b"").decode(errors="replace") for header, value in self.record.headers}
         return {**headers, **about}.get(name, "")
 
-    def json(self) -> str:
-        """The document in one line."""
-        return json.dumps(self.document(), ensure_ascii=False)
-
     def document(self) -> dict[str, Any]:
         """The record as in `consume --json`, with the data from its headers."""
         source = {"topic": self.source, "partition": self.partition, "offset": self.offset}
@@ -180,9 +176,8 @@ class Selection:
                 elif all(fnmatchcase(letter.field(name), pattern) for name, pattern in self.filters.items()):
                     yield letter
         if foreign:
-            click.echo(
-                f"tautolog: left out {printing.count(foreign, 'record')} of {topic} without the headers of a dead letter",
-                err=True,
+            printing.problem(
+                f"left out {printing.count(foreign, 'record')} of {topic} without the headers of a dead letter"
             )
 
 
@@ -219,7 +214,7 @@ def list_(topic: str, *, cluster: Cluster, selected: Selection, as_json: bool) -
         printing.show(COLUMNS, (letter.row() for letter in found))
         return
     for letter in found:
-        click.echo(letter.json())
+        printing.json_line(letter.document())
 
 
 @dead_letters.command()
@@ -230,10 +225,10 @@ def show(topic: str, *, cluster: Cluster, selected: Selection, as_json: bool) ->
     """Show dead letters of TOPIC with value and headers."""
     for letter in selected.read(cluster, topic):
         if as_json:
-            click.echo(letter.json())
+            printing.json_line(letter.document())
             continue
         for name, value in letter.document().items():
-            click.echo(f"{name:<10} {value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)}")
+            printing.line(f"{name:<10} {value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)}")
 
 
 @dead_letters.command()
@@ -262,14 +257,19 @@ def redrive(
     found = _with_message(selected.read(cluster, topic))
     if dry_run:
         for letter in found:
-            click.echo(letter.json() if as_json else f"{letter.place} would go to {letter.source}:{letter.partition}")
+            if as_json:
+                printing.json_line(letter.document())
+            else:
+                printing.line(f"{letter.place} would go to {letter.source}:{letter.partition}")
         return
-    sent = send_back(cluster, _at_rate(found, rate), (lambda letter: click.echo(letter.json())) if as_json else None)
+    sent = send_back(
+        cluster, _at_rate(found, rate), (lambda letter: printing.json_line(letter.document())) if as_json else None
+    )
     if not as_json:
         for name, number in sent.items():
-            click.echo(f"redrove {printing.count(number, 'message')} to {name}")
+            printing.line(f"redrove {printing.count(number, 'message')} to {name}")
         if not sent:
-            click.echo(f"{topic} has no such dead letter")
+            printing.line(f"{topic} has no such dead letter")
 
 
 def send_back(
@@ -293,7 +293,7 @@ def _with_message(letters: Iterator[DeadLetter]) -> Iterator[DeadLetter]:
     """Leave out the dead letters of share groups that have only headers."""
     for letter in letters:
         if letter.problem:
-            click.echo(letter.problem, err=True)
+            printing.line(letter.problem, err=True)
         else:
             yield letter
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from tautolog.campaign.demo.breaks import BREAKS
+from tautolog.cli import printing
 from tautolog.cli.errors import BUG, USAGE, Usage
 from tautolog.cli.printing import count
 
@@ -46,9 +47,7 @@ def demo(*, out: Path, brokers: int | None, defect: str | None) -> int:
         raise Usage(f"--break {defect}: there is no such defect; choose one of {', '.join(BREAKS)}")
     if defect is not None and brokers is not None and brokers > 1:
         raise Usage("--break adds a defect to a single broker: leave out --brokers")
-    from rich.console import Console
-
-    console = Console(highlight=False)
+    console = printing.console()
     measured = _run(out, brokers or (3 if defect is None else 1), defect, console)
     from tautolog_checkers import check_history
     from tautolog_checkers.history.jsonl import read_jsonl
@@ -95,12 +94,12 @@ def _run(out: Path, brokers: int, defect: str | None, console: Console) -> Measu
             task = bar.add_task("", total=1.0)
             return run(out, lambda line, done: bar.update(task, description=line, completed=done), defect, brokers)
     except BrokerStartError as error:
-        click.echo(f"tautolog: {error}", err=True)
+        printing.problem(str(error))
         raise click.exceptions.Exit(BUG) from None
     except ForeignFolderError as error:
         raise Usage(f"--out: {error}") from None
     except NotADirectoryError as error:
-        click.echo(f"tautolog: --out {out}: {error.strerror}; name a folder", err=True)
+        printing.problem(f"--out {out}: {error.strerror}; name a folder")
         raise click.exceptions.Exit(USAGE) from None
 
 
@@ -122,7 +121,9 @@ def _print_verdict(console: Console, verdict: Verdict, command: str) -> None:
     from tautolog_checkers.guarantees import broken_guarantee
 
     color = {"holds": "green", "violated": "red"}.get(str(verdict.outcome), "yellow")
-    console.print(f"verdict: [bold {color}]{verdict.outcome}[/] ({verdict.reason})", soft_wrap=True)
+    console.print(
+        printing.styled("verdict: ", (str(verdict.outcome), f"bold {color}"), f" ({verdict.reason})"), soft_wrap=True
+    )
     guarantee = broken_guarantee(verdict)
     if guarantee is not None:
         console.print(f"broken guarantee: {guarantee}", soft_wrap=True)

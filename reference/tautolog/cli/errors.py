@@ -8,6 +8,8 @@ from typing import IO, Any
 
 import click
 
+from tautolog.cli import printing
+
 DONE, VIOLATED, UNKNOWN, USAGE, BUG = 0, 1, 2, 64, 70
 
 
@@ -25,4 +27,4 @@ class Usage(click.ClickException):
 
     def show(self, file: IO[Any] | None = None) -> None:
         """Print the message on standard error."""
-        click.echo(f"tautolog: {self.format_message()}", file=file, err=file is None)
+        printing.problem(self.format_message(), file)

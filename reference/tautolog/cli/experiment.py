@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import signal
 from collections.abc import Sequence
@@ -13,6 +12,7 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
+from tautolog.cli import printing
 from tautolog.cli.errors import BUG, Usage
 
 if TYPE_CHECKING:
@@ -88,7 +88,7 @@ def experiment(*, name: str, chosen: tuple[str, ...], seed: int, tcp: bool, html
         command = " ".join(["tautolog experiment", name, *how, *(f"--set '{one}'" for one in chosen)])
         _write(html, _page(found, rows, command))
     if as_json:
-        click.echo(json.dumps({"rows": rows}, ensure_ascii=False))
+        printing.json_line({"rows": rows})
     else:
         _print(found, rows)
     return 0
@@ -96,19 +96,18 @@ def experiment(*, name: str, chosen: tuple[str, ...], seed: int, tcp: bool, html
 
 def _measure(found: Experiment, seed: int, combinations: Sequence[Settings]) -> list[Row]:
     """Run the experiment, with a progress bar on a terminal."""
-    from rich.console import Console
     from rich.progress import track
 
     from tautolog.campaign.demo.broker import BrokerStartError
 
-    console = Console(stderr=True)
+    console = printing.console(stderr=True)
     rows = found.run(seed, combinations)
     try:
         return list(
             track(rows, "", len(combinations), console=console, transient=True, disable=not console.is_terminal)
         )
     except (BrokerStartError, TimeoutError) as error:
-        click.echo(f"tautolog: {error}", err=True)
+        printing.problem(str(error))
         raise click.exceptions.Exit(BUG) from None
 
 
@@ -134,10 +133,9 @@ def _cells(found: Experiment, rows: Sequence[Row]) -> tuple[list[str], list[list
 
 
 def _print(found: Experiment, rows: Sequence[Row]) -> None:
-    from rich.console import Console
     from rich.table import Table
 
-    console = Console(highlight=False)
+    console = printing.console()
     headline, lines = _cells(found, rows)
     if not console.is_terminal:
         console.width = 200
@@ -149,7 +147,7 @@ def _print(found: Experiment, rows: Sequence[Row]) -> None:
     console.print(table)
     console.print()
     for sentence in found.advise(rows):
-        console.print(f"- {sentence}", soft_wrap=True, markup=False)
+        console.print(f"- {sentence}", soft_wrap=True)
 
 
 def _page(found: Experiment, rows: Sequence[Row], command: str) -> str:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from tautolog.cli import printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.models import events, load_model, parse_bounds, sentences, write
 from tautolog.cli.printing import count, show, show_json
@@ -86,7 +87,7 @@ def explore(
     if out is not None and found.trace is not None:
         write(out, _lines(text, wanted, found))
     elif out is not None:
-        click.echo(f"{out}: not written, because no guarantee is violated (verdict: {found.verdict})", err=True)
+        printing.line(f"{out}: not written, because no guarantee is violated (verdict: {found.verdict})", err=True)
     if as_json:
         show_json(_document(found))
     else:
@@ -103,13 +104,13 @@ def _catalogue_bounds(
     for one in filter(None, map(find_bug, without)):
         bounds = " ".join(f"{name}={number}" for name, number in one.bounds.items())
         if one.model == model and dict(one.bounds) != explored and not chosen and not one.nightly:
-            click.echo(
+            printing.line(
                 f"{one.fix}: the default bounds are too small for this bug; now exploring with {bounds}", err=True
             )
             yield dict(one.bounds)
             return
         if one.model != model or dict(one.bounds) != explored:
-            click.echo(
+            printing.line(
                 f"{one.fix}: to see this bug: tautolog explore {one.model} --bound {bounds} --without {one.fix}",
                 err=True,
             )
@@ -133,7 +134,7 @@ def _walk(model: Model, bounds: dict[str, int], steps: int, seed: int, out: Path
         trace = random_walk(model, bounds, steps=steps, seed=seed)
     if out is None:
         for line in trace_lines(model, trace):
-            click.echo(line)
+            printing.line(line)
     else:
         write(out, "\n".join([*emit(model.name, bounds, trace, states=True), ""]))
     return DONE
@@ -178,7 +179,7 @@ def _print(model: Model, found: Exploration, bounds: dict[str, int]) -> None:
     show(("model", "bounds", "verdict", "distinct", "depth", "time", "states"), [row])
     for one in model.reachable:
         if one.name in found.unreached:
-            click.echo(f"not reached: {one.name}: {one.meaning} Larger bounds may reach it.")
+            printing.line(f"not reached: {one.name}: {one.meaning} Larger bounds may reach it.")
     if found.trace is not None:
         print_trace(model, found)
 
@@ -189,14 +190,14 @@ def print_trace(model: Model, found: Exploration) -> None:
 
     assert found.trace is not None
     violated = model.guarantee(found.violated)
-    click.echo(f"\nviolated: {violated.name}: {violated.meaning} ({violated.source})")
+    printing.lines(f"\nviolated: {violated.name}: {violated.meaning} ({violated.source})")
     if found.cycle is None:
-        click.echo(f"shortest trace: {count(len(found.trace), 'step')}\n")
+        printing.lines(f"shortest trace: {count(len(found.trace), 'step')}\n")
         lines = trace_lines(model, found.trace)
     else:
         cycle = f"a fair cycle of {count(len(found.cycle), 'step')} can repeat for ever"
         end = cycle if len(found.cycle) else "the system can stay in its last state for ever"
-        click.echo(f"shortest trace: {count(len(found.trace), 'step')}; then {end}\n")
+        printing.lines(f"shortest trace: {count(len(found.trace), 'step')}; then {end}\n")
         lines = cycle_lines(model, found.trace, found.cycle)
     for line in lines:
-        click.echo(line)
+        printing.line(line)

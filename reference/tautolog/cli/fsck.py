@@ -77,11 +77,11 @@ def _print(root: Path, result: Inspection) -> None:
     if Kind.FATAL not in kinds:
         records = printing.count(sum(partition.records for partition in result.partitions), "intact record")
         summary += f"; after a start: {printing.count(len(result.partitions), 'partition')}, {records}"
-    click.echo(f"{root}: {summary}")
+    printing.line(f"{root}: {summary}")
     for finding in result.findings:
-        click.echo(f"  {finding.kind}: {finding.text}")
+        printing.line(f"  {finding.kind}: {finding.text}")
     damaged = {finding.folder for finding in result.findings if finding.kind is not Kind.RECOVERY}
     for partition in result.partitions:
         if partition.folder in damaged:
             others = ", ".join(map(str, partition.other_replicas)) or "none"
-            click.echo(f"  other brokers with a replica of {partition.partition}: {others}")
+            printing.line(f"  other brokers with a replica of {partition.partition}: {others}")

@@ -128,7 +128,7 @@ def delete(names: tuple[str, ...], *, cluster: Cluster) -> None:
     for name in names:
         result = results.get(name, "OK")
         if result == "OK":
-            click.echo(f"deleted group {name}")
+            printing.line(f"deleted group {name}")
         else:
             code = getattr(getattr(errors, result, None), "errno", int(ErrorCode.UNKNOWN_SERVER_ERROR))
             failures.append(cluster.refusal(f"group {name}", code, None))

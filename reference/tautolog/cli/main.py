@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from tautolog import __version__
+from tautolog.cli import printing
 from tautolog.cli.errors import BUG, UNKNOWN, USAGE, abandon_output
 
 COMMANDS = {
@@ -99,23 +100,22 @@ def main() -> None:
     except click.exceptions.Abort:
         sys.exit(130)
     except click.exceptions.NoArgsIsHelpError as error:
-        click.echo(error.format_message(), err=True)
+        printing.lines(error.format_message(), err=True)
         sys.exit(USAGE)
     except click.UsageError as error:
         command = error.ctx.command_path if error.ctx else "tautolog"
-        click.echo(f"tautolog: {error.format_message().rstrip('.')} (see {command} --help)", err=True)
+        message = error.format_message().replace("\n\t", " ")  # click lists choices in lines
+        printing.problem(f"{message.rstrip('.')} (see {command} --help)")
         sys.exit(USAGE)
     except click.ClickException as error:
-        error.show()
+        printing.problem(error.format_message())
         sys.exit(error.exit_code)
     except Exception as error:  # noqa: BLE001  # any other error is a bug in tautolog
         if isinstance(error, OSError) and error.errno in FULL:
             abandon_output()
-            click.echo(f"tautolog: {error.filename or 'standard output'}: {error.strerror}", err=True)
+            printing.problem(f"{error.filename or 'standard output'}: {error.strerror}")
             sys.exit(USAGE)
-        import traceback
-
-        traceback.print_exc()
-        click.echo(f"tautolog: this is a bug in tautolog: {type(error).__name__}: {error}", err=True)
+        printing.show_traceback()
+        printing.problem(f"this is a bug in tautolog: {type(error).__name__}: {error}")
         sys.exit(BUG)
     sys.exit(code if isinstance(code, int) else 0)

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 
 if TYPE_CHECKING:
@@ -66,10 +67,8 @@ def events(trace: Trace) -> list[dict[str, Any]]:
 
 def write(path: Path, text: str) -> None:
     """Write a file. `-` is standard output."""
-    import click
-
     if str(path) == "-":
-        click.echo(text, nl=False)
+        printing.verbatim(text)
         return
     try:
         path.write_text(text, encoding="utf-8")

@@ -1,40 +1,86 @@
-"""Prints results: a table on a terminal, tab-separated lines in a pipe, or one JSON document."""
+"""Prints results: a table on a terminal, tab-separated lines in a pipe, or one JSON document.
+
+All text of the commands leaves through this module, and is escaped here (`tautolog.text`). So a command never has to ask whether a
+name comes from a client. Only the records of `consume` and the content of files are written as they are.
+"""
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any
 
 import click
 
+from tautolog.text import escaped, escaped_lines, json_text
+
 if TYPE_CHECKING:
+    from rich.console import Console
     from rich.table import Table
+    from rich.text import Text
 
 NOTHING = "-"
 """Printed for a missing value."""
+
+
+def line(text: str = "", *, err: bool = False) -> None:
+    """Print one line. A line break in the text is escaped, too."""
+    click.echo(escaped(text), err=err)
+
+
+def lines(text: str, *, err: bool = False) -> None:
+    """Print a text of Tautolog's own that has several lines."""
+    for one in text.split("\n"):
+        line(one, err=err)
+
+
+def problem(text: str, file: IO[Any] | None = None) -> None:
+    """Print an error or a warning on standard error."""
+    click.echo(f"tautolog: {escaped(text)}", file=file, err=file is None)
+
+
+def show_traceback() -> None:
+    """Print the traceback of the current exception on standard error."""
+    import traceback
+
+    click.echo(escaped_lines(traceback.format_exc().rstrip("\n")), err=True)
 
 
 def show(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, title: str | None = None) -> None:
     """Print rows. Only a terminal gets the header and the title."""
     if not sys.stdout.isatty():
         for row in rows:
-            click.echo("\t".join(_text(value) for value in row))
+            click.echo("\t".join(escaped(_text(value)) for value in row))
         return
+    terminal = console()
+    if title is not None:
+        terminal.print(title)
+    terminal.print(table(columns, rows))
+
+
+def console(*, stderr: bool = False) -> Console:
+    """Return a console of rich that escapes each string, also in a table, and reads no markup in it."""
     from rich.console import Console
+
+    class Escaping(Console):
+        def render_str(self, text: str, **options: Any) -> Text:
+            plain = {"markup": False, "emoji": False, "highlight": False}
+            return super().render_str(escaped(text), **options | plain)
+
+    return Escaping(stderr=stderr)
+
+
+def styled(*parts: str | tuple[str, str], no_wrap: bool | None = None) -> Text:
+    """Return one line for a console. A part is a text, or a text and its style."""
     from rich.text import Text
 
-    console = Console()
-    if title is not None:
-        console.print(Text(title))
-    console.print(table(columns, rows))
+    pairs = [(part, "") if isinstance(part, str) else part for part in parts]
+    return Text.assemble(*((escaped(text), style) for text, style in pairs), no_wrap=no_wrap)
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> Table:
     """Return the rows as a table for a terminal. Numbers are aligned to the right."""
     from rich.table import Table
-    from rich.text import Text
 
     drawn = Table(box=None, pad_edge=False, header_style="bold")
     body = [list(row) for row in rows]
@@ -42,19 +88,29 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> Table:
         numbers = all(isinstance(row[index], int) or row[index] is None for row in body)
         drawn.add_column(name, justify="right" if numbers and body else "left", overflow="fold")
     for row in body:
-        drawn.add_row(*(Text(_text(value)) for value in row))
+        drawn.add_row(*(styled(_text(value)) for value in row))
     return drawn
 
 
 def show_json(document: Any) -> None:
     """Print one JSON document."""
-    click.echo(json.dumps(document, indent=2, ensure_ascii=False))
+    click.echo(json_text(document, indent=2))
+
+
+def json_line(document: Any) -> None:
+    """Print one JSON document in one line."""
+    click.echo(json_text(document))
+
+
+def verbatim(content: str) -> None:
+    """Write the content of a file to standard output."""
+    click.echo(content, nl=False)
 
 
 def say(text: str) -> None:
     """Print one line of text on a terminal. A pipe gets only rows."""
     if sys.stdout.isatty():
-        click.echo(text)
+        line(text)
 
 
 def _text(value: Any) -> str:

@@ -99,7 +99,7 @@ def produce(
             raise type(error)(f"{error.message}; written to {topic} before that: {sent}") from None
         else:
             sender.finish()
-    click.echo(f"produced {printing.count(sender.done, 'record')} to {topic}")
+    printing.line(f"produced {printing.count(sender.done, 'record')} to {topic}")
 
 
 def _lines(separator: bytes | None, *, as_json: bool) -> Iterator[records.Outgoing]:
@@ -139,7 +139,7 @@ class Sender:
             done = sent = 0
             while not ended.wait(NOTICE_SECONDS) and self._failure is None:
                 if self.done == done < sent:
-                    click.echo(f"tautolog: still waiting for acknowledgements. {HINT}", err=True)
+                    printing.problem(f"still waiting for acknowledgements. {HINT}")
                     return
                 done, sent = self.done, self._sent
 

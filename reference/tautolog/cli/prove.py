@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from tautolog.cli import printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.models import events, load_model
 from tautolog.cli.printing import show, show_json
@@ -108,7 +109,7 @@ def _warn(model: Model) -> None:
     edges = cycles(model.without())
     if edges:
         sorts = " and ".join(dict.fromkeys(f"{edge.source} → {edge.target}" for edge in edges))
-        click.echo(
+        printing.line(
             f"{model.name}: the quantifier alternations form a cycle ({sorts}; {edges[0].where}), so the solver may find no answer",
             err=True,
         )
@@ -129,7 +130,7 @@ def _write(models: list[Model], proofs: list[Proof], folder: Path) -> None:
     with _writing(folder):
         for model, proof in zip(models, proofs, strict=True):
             written = write_smtlib(model, folder, {one.obligation: one.answer for one in proof.results})
-            click.echo(f"{folder}: {written} files of {model.name}", err=True)
+            printing.line(f"{folder}: {written} files of {model.name}", err=True)
 
 
 def _bounded(names: tuple[str, ...], without: tuple[str, ...], steps: int, timeout_ms: int, *, as_json: bool) -> int:
@@ -153,13 +154,13 @@ def _bounded(names: tuple[str, ...], without: tuple[str, ...], steps: int, timeo
             trace = events(found) if isinstance(found, Trace) else None
             documents.append({"model": name, "guarantee": one.name, "verdict": verdict, "trace": trace})
             if isinstance(found, Trace):
-                lines += [f"\nviolated: {one.name}: {one.meaning} ({one.source})", *trace_lines(model, found)]
+                lines += ["", f"violated: {one.name}: {one.meaning} ({one.source})", *trace_lines(model, found)]
     if as_json:
         show_json({"steps": steps, "guarantees": documents})
     else:
         show(("model", "guarantee", f"within {steps} steps", "trace"), rows)
         for line in lines:
-            click.echo(line)
+            printing.line(line)
     verdicts = {row[2] for row in rows}
     return VIOLATED if "violated" in verdicts else UNKNOWN if "unknown" in verdicts else DONE
 
@@ -188,12 +189,11 @@ def _progress(name: str, total: int) -> Iterator[Any]:
     if not sys.stderr.isatty():
         yield None
         return
-    from rich.console import Console
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 
     # without a refresh thread, because the prover forks processes
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TextColumn("{task.fields[at]}"))
-    with Progress(*columns, console=Console(stderr=True), transient=True, auto_refresh=False) as bar:
+    with Progress(*columns, console=printing.console(stderr=True), transient=True, auto_refresh=False) as bar:
         task = bar.add_task(name, total=total, at="")
 
         def step(result: Result) -> None:
@@ -224,6 +224,7 @@ def _print(proofs: list[Proof]) -> None:
     for proof in proofs:
         for one in proof.failed:
             words = {"sat": "failed", "unsat": "failed: the action is never enabled"}.get(one.answer, "unknown")
-            click.echo(f"\n{proof.model}: {one.obligation}: {words}")
+            printing.line()
+            printing.line(f"{proof.model}: {one.obligation}: {words}")
             for line in one.lines:
-                click.echo(f"  {line}")
+                printing.line(f"  {line}")

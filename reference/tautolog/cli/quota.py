@@ -41,7 +41,7 @@ def set_(quotas: tuple[str, ...], *, cluster: Cluster, **options: str | None) ->
     except ValueError:
         raise Usage(f"{' '.join(quotas)}: the value of a quota must be a number") from None
     _alter(cluster, _entity(options), changes)
-    click.echo(f"set {printing.count(len(changes), 'quota')}")
+    printing.line(f"set {printing.count(len(changes), 'quota')}")
 
 
 @quota.command()
@@ -55,7 +55,7 @@ def delete(names: tuple[str, ...], *, cluster: Cluster, **options: str | None) -
         raise Failed(f"{cluster} has no such quota; see tautolog quota list")
     changes = [(name, 0.0, True) for name in existing if name in names or not names]
     _alter(cluster, entity, changes)
-    click.echo(f"deleted {printing.count(len(changes), 'quota')}")
+    printing.line(f"deleted {printing.count(len(changes), 'quota')}")
 
 
 @quota.command("list")

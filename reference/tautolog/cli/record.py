@@ -94,11 +94,11 @@ def record(
     if as_json:
         printing.show_json({"topic": workload.topic, "counts": counts, **checked.as_json()})
     else:
-        click.echo(", ".join(f"{name} {number}" for name, number in counts.items()))
+        printing.line(", ".join(f"{name} {number}" for name, number in counts.items()))
         print_verdict(checked, allowed=False)
     if not checked.verdict.holds:
         kept = f"the log of the brokers is {out.with_suffix('.log')}" if faults else f"topic {workload.topic} is kept"
-        click.echo(f"{kept}; for a picture: tautolog check {out} --html {out.with_suffix('.html')}", err=True)
+        printing.line(f"{kept}; for a picture: tautolog check {out} --html {out.with_suffix('.html')}", err=True)
     elif not faults:
         _delete(cluster, workload.topic)
     return checked.verdict.exit_code
@@ -148,12 +148,12 @@ def _run(cluster: Cluster, workload: Workload, recorder: HistoryFile, chaos: Cha
         stack.enter_context(load)
         with _until_signal() as stopping:
             topic = f"topic {workload.topic} (replication factor {made.get('replication_factor', 'unknown')})"
-            click.echo(f"recording for {workload.seconds:g} s on {topic}", err=True)
+            printing.line(f"recording for {workload.seconds:g} s on {topic}", err=True)
             if chaos is None:
                 stopping.wait(workload.seconds)
             else:
                 chaos.run(lambda: load.counts()["acknowledged"], workload.seconds, stopping)
-        click.echo("reading all records; the cluster must work now", err=True)
+        printing.line("reading all records; the cluster must work now", err=True)
         load.finish(reader)
     return load.counts()
 
@@ -196,4 +196,4 @@ def _delete(cluster: Cluster, name: str) -> None:
             admin.delete_topics([name])
             admin.delete_groups([name])
     except Failed as error:
-        click.echo(f"tautolog: delete the topic and the group {name} yourself: {error.message}", err=True)
+        printing.problem(f"delete the topic and the group {name} yourself: {error.message}")

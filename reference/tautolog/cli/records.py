@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from tautolog.cli import positions
 from tautolog.cli.errors import Usage
+from tautolog.text import json_text
 
 Printer = Callable[[Any], bytes]
 """Takes a record of the client library and returns the bytes to print."""
@@ -109,7 +110,7 @@ def to_json(record: Any) -> bytes:
         "value": _shown(record.value),
         "headers": headers,
     }
-    return json.dumps(document, ensure_ascii=False).encode() + b"\n"
+    return json_text(document).encode() + b"\n"
 
 
 def _shown(data: bytes | None) -> Any:

@@ -24,7 +24,7 @@ from typing import IO, TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from tautolog.cli import client_config
+from tautolog.cli import client_config, printing
 from tautolog.cli.errors import Usage
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.security.scram import LoginError
@@ -59,7 +59,7 @@ class Failed(click.ClickException):
 
     def show(self, file: IO[Any] | None = None) -> None:
         """Print the message on standard error."""
-        click.echo(f"tautolog: {self.format_message()}", file=file, err=file is None)
+        printing.problem(self.format_message(), file)
 
 
 command_config_option = click.option(
@@ -138,7 +138,7 @@ class Cluster:
         for name in list(self.properties):
             if name.replace("_", ".") in names:
                 del self.properties[name]
-                click.echo(f"tautolog: {name} is ignored, because this command chooses it", err=True)
+                printing.problem(f"{name} is ignored, because this command chooses it")
 
     @contextmanager
     def admin(self, **config: Any) -> Iterator[KafkaAdminClient]:

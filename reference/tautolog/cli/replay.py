@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 import attrs
 import click
 
+from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 
 
@@ -53,11 +53,11 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
         write(page, render_page(watch, result, f"{path.stem}: {result.outcome}"))
     changes = differences(plan, result.plan)
     if as_json:
-        click.echo(json.dumps({**fields(result, {}), "differences": changes}, ensure_ascii=False))
+        printing.json_line({**fields(result, {}), "differences": changes})
     else:
         print_result(result, {})
         if changes:
-            click.echo(f"this is another run than before: {'; '.join(changes)}")
+            printing.line(f"this is another run than before: {'; '.join(changes)}")
         else:
-            click.echo("this is the same run as before")
+            printing.line("this is the same run as before")
     return (0, 2, 1)[result.outcome]

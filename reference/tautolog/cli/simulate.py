@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import sys
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.printing import count
 
@@ -80,18 +80,18 @@ class Totals:
 
         seeds = self.verdicts.total()
         found = [f"{self.verdicts[number]} {name}" for number, name in enumerate(VERDICTS) if self.verdicts[number]]
-        click.echo(f"{count(seeds, 'seed')}: {', '.join(found)}; {self.speed}")
+        printing.line(f"{count(seeds, 'seed')}: {', '.join(found)}; {self.speed}")
         if seeds == 1:  # its own line has the faults, and one run cannot reach much
             return
         if self.faults:
-            click.echo(f"faults: {', '.join(f'{name} {number}' for name, number in self.faults.most_common())}")
+            printing.line(f"faults: {', '.join(f'{name} {number}' for name, number in self.faults.most_common())}")
         missed = [name for name in Situation if not self.reached[name]]
         if self.reached:
-            click.echo(
+            printing.line(
                 f"rare situations: {', '.join(f'{name} {number}' for name, number in self.reached.most_common())}"
             )
         if missed:
-            click.echo(f"not reached: {', '.join(missed)}")
+            printing.line(f"not reached: {', '.join(missed)}")
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
@@ -165,7 +165,7 @@ def simulate(
     profile = profile or _default_profile(without)
     if profile == "list":
         for known in PROFILES.values():
-            click.echo(f"{known.name}: {known.text}")
+            printing.line(f"{known.name}: {known.text}")
         return 0
     if profile not in PROFILES:
         raise Usage(f"--profile {profile}: there is no such profile; choose one of {', '.join(PROFILES)}")
@@ -207,21 +207,21 @@ def _report(
         if first and without:
             results.close()  # the campaign ends here, and the shrinking needs the cores
             if not as_json:
-                click.echo(f"found after {totals.seconds:.1f} s")
+                printing.line(f"found after {totals.seconds:.1f} s")
         if first and sys.stderr.isatty():
-            click.echo(f"seed {found.seed} is violated; making its plan smaller takes at most two minutes", err=True)
+            printing.line(f"seed {found.seed} is violated; making its plan smaller takes at most two minutes", err=True)
         result = smaller(found, jobs) if first else found  # the others stay as they are, because this takes time
         files = _keep(result, out)
         entries.append(fields(result, files))
         if not as_json:
             print_result(result, files)
     if as_json:
-        click.echo(json.dumps({**totals.as_json(), "seeds": entries}, ensure_ascii=False))
+        printing.json_line({**totals.as_json(), "seeds": entries})
     else:
         totals.print()
         if not totals.verdicts[Outcome.VIOLATED]:
             for name in without:
-                click.echo(f"no run shows the bug; `tautolog replay {name}` runs faults that show it")
+                printing.line(f"no run shows the bug; `tautolog replay {name}` runs faults that show it")
     return (0, 2, 1)[totals.worst]
 
 
@@ -232,7 +232,7 @@ def _list_protections() -> None:
     for name in Protection:
         bug = find_bug(name)
         assert bug is not None
-        click.echo(f"{name}: {bug.title}")
+        printing.line(f"{name}: {bug.title}")
 
 
 def _check_protections(without: tuple[str, ...]) -> None:
@@ -328,11 +328,10 @@ def _results(
 
 def _with_progress(results: Iterator[Result], seeds: int, totals: Totals) -> Iterator[Result]:
     """Yield the results and count them, with a progress bar on a terminal."""
-    from rich.console import Console
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
     columns = (BarColumn(), MofNCompleteColumn(), TimeRemainingColumn(), TextColumn("{task.description}"))
-    console = Console(stderr=True)
+    console = printing.console(stderr=True)
     shown = sys.stderr.isatty() and console.is_interactive and seeds > 1
     bar = Progress(*columns, console=console, transient=True, auto_refresh=False)
     task = bar.add_task("", total=seeds)
@@ -373,13 +372,13 @@ def print_result(result: Result, files: dict[str, Path]) -> None:
 
     faults = ", ".join(f"{name} {count}" for name, count in result.faults.items()) or "no faults"
     size = f"{result.verdict.operations} operations in {result.virtual_ms / 1000:.1f} simulated seconds"
-    click.echo(f"seed {result.seed}: {result.outcome} {result.digest} ({size}; {faults})")
+    printing.line(f"seed {result.seed}: {result.outcome} {result.digest} ({size}; {faults})")
     if result.outcome:
         guarantee = broken_guarantee(result.verdict)
         if guarantee is not None:
-            click.echo(f"  broken guarantee: {guarantee}")
-        click.echo(f"  {'found' if result.outcome == 2 else 'unknown'}: {result.verdict.reason}")
+            printing.line(f"  broken guarantee: {guarantee}")
+        printing.line(f"  {'found' if result.outcome == 2 else 'unknown'}: {result.verdict.reason}")
         for kind, path in files.items():
-            click.echo(f"  {kind}: {path}")
+            printing.line(f"  {kind}: {path}")
         if "plan" in files:
-            click.echo(f"  replay: tautolog replay {files['plan']}")
+            printing.line(f"  replay: tautolog replay {files['plan']}")

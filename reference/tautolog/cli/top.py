@@ -17,7 +17,7 @@ from tautolog.cli.remote import Cluster, Failed, cluster_options
 from tautolog.cli.serve import parse_address
 
 if TYPE_CHECKING:
-    from rich.console import Group
+    from rich.console import Group, RenderableType
     from rich.table import Table
 
     from tautolog.cli.reading.overview import Reader, Row
@@ -73,16 +73,19 @@ def top(*, cluster: Cluster, interval: float, metrics: list[tuple[str, int]], as
         printing.show_json(summary)
         return
     for name, fields in TABLES.items():
-        printing.show(fields, ([fields[0], *(_plain(row[field]) for field in fields)] for row in summary[name]))
+        printing.show(fields, ([fields[0], *(_rounded(row[field]) for field in fields)] for row in summary[name]))
     for problem in summary["problems"]:
-        click.echo(f"tautolog: {problem}", err=True)
+        printing.problem(problem)
 
 
 def _follow(reader: Reader, summary: Row, interval: float) -> None:
     from rich.live import Live
 
     pause = min(1.0, interval)  # the first rates come early
-    with contextlib.suppress(KeyboardInterrupt), Live(auto_refresh=False, screen=True) as live:
+    with (
+        contextlib.suppress(KeyboardInterrupt),
+        Live(console=printing.console(), auto_refresh=False, screen=True) as live,
+    ):
         while True:
             live.update(drawn(summary, live.console.height), refresh=True)
             threading.Event().wait(pause)
@@ -101,24 +104,22 @@ def _ordered(summary: Row) -> Row:
 def drawn(summary: Row, height: int) -> Group:
     """All tables, in at most `height` lines. Short tables leave their lines to the long ones."""
     from rich.console import Group
-    from rich.text import Text
 
     summary = _ordered(summary)
     problems = "; ".join(summary["problems"])
     state = (problems, "bold red") if problems else ("all replicas in sync", "green")
-    parts: list[Text | Table] = [Text.assemble(f"cluster {summary['cluster_id']}: ", state, no_wrap=True)]
+    parts: list[RenderableType] = [printing.styled(f"cluster {summary['cluster_id']}: ", state, no_wrap=True)]
     free, shown = height - 1 - 2 * len(TABLES), {}
     for done, name in enumerate(sorted(TABLES, key=lambda name: len(summary[name]))):
         shown[name] = min(len(summary[name]), max(1, free // (len(TABLES) - done)))
         free -= shown[name]
     for name, fields in TABLES.items():
-        parts += Text(), _table(fields, summary[name], shown[name])
+        parts += "", _table(fields, summary[name], shown[name])
     return Group(*parts)
 
 
 def _table(fields: tuple[str, ...], rows: list[Row], shown: int) -> Table:
     from rich.table import Table
-    from rich.text import Text
 
     table = Table(box=None, pad_edge=False, header_style="bold reverse", expand=True)
     table.add_column(fields[0] + (f" ({shown} of {len(rows)})" if shown < len(rows) else ""), ratio=1, no_wrap=True)
@@ -126,7 +127,9 @@ def _table(fields: tuple[str, ...], rows: list[Row], shown: int) -> Table:
         table.add_column(TITLES.get(field, field), justify="left" if field in TEXTS else "right", no_wrap=True)
     for row in rows[:shown]:
         troubled = row.get("state") == "down" or row.get("unhealthy")
-        table.add_row(*(Text(_cell(field, row[field])) for field in fields), style="red" if troubled else None)
+        table.add_row(
+            *(printing.styled(_cell(field, row[field])) for field in fields), style="red" if troubled else None
+        )
     return table
 
 
@@ -136,16 +139,9 @@ def _cell(field: str, value: Any) -> str:
     if value is None:
         return printing.NOTHING
     if field in TEXTS:
-        return str(_plain(value))
+        return str(value)
     return decimal(round(value)) if field.startswith("bytes") else f"{round(value, 1 if value < 10 else None):,}"
 
 
-def _plain(value: Any) -> Any:
-    r"""Round a rate. Escape the control characters in a name, because any client can choose it.
-
-    >>> print(_plain("a\x1b[2J\tb"), _plain(1.26))
-    a\x1b[2J\tb 1.3
-    """
-    if isinstance(value, str):
-        return "".join(sign if sign.isprintable() else repr(sign)[1:-1] for sign in value)
+def _rounded(value: Any) -> Any:
     return round(value, 1) if isinstance(value, float) else value

@@ -53,9 +53,9 @@ def create(
         identity = str(found["topic_id"]) if found.get("topic_id") else None
         printing.show_json({"topic": name, "id": identity, "partitions": number, "replication_factor": copies})
     elif found["error_code"] == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-        click.echo(f"created topic {name}, but this user may not describe it")
+        printing.line(f"created topic {name}, but this user may not describe it")
     else:
-        click.echo(f"created topic {name} with {printing.count(number, 'partition')}, replication factor {copies}")
+        printing.line(f"created topic {name} with {printing.count(number, 'partition')}, replication factor {copies}")
 
 
 @topic.command("list")
@@ -183,7 +183,7 @@ def alter(
             if result.error_code:
                 raise Failed(cluster.refusal(f"topic {name}", result.error_code, result.error_message))
     done = [*configs, *(f"{config} removed" for config in dropped)]
-    click.echo(f"altered topic {name}: {', '.join(done + [f'{partitions} partitions'] * bool(partitions))}")
+    printing.line(f"altered topic {name}: {', '.join(done + [f'{partitions} partitions'] * bool(partitions))}")
 
 
 @topic.command()
@@ -199,7 +199,7 @@ def delete(names: tuple[str, ...], *, cluster: Cluster) -> None:
             message = entry.get("error_message")
             failures.append(cluster.refusal(f"topic {entry['name']}", entry["error_code"], message))
         else:
-            click.echo(f"deleted topic {entry['name']}")
+            printing.line(f"deleted topic {entry['name']}")
     if failures:
         raise Failed("; ".join(failures))
 
@@ -248,4 +248,4 @@ def _wait(admin: KafkaAdminClient, name: str) -> None:
     try:
         admin.wait_for_topics([name], timeout_ms=5000)
     except KafkaTimeoutError:
-        click.echo(f"tautolog: topic {name} is created, but some partitions have no leader yet", err=True)
+        printing.problem(f"topic {name} is created, but some partitions have no leader yet")

@@ -48,7 +48,7 @@ def add(name: str, *, cluster: Cluster, mechanism: str | None, iterations: int) 
         changes = [UserScramCredentialUpsertion(name, one, password, iterations) for one in wanted]
         changes += [UserScramCredentialDeletion(name, one) for one in before if one not in wanted]  # the old password
         _change(admin, cluster, changes)
-    click.echo(f"changed the password of user {name}" if before else f"added user {name}")
+    printing.line(f"changed the password of user {name}" if before else f"added user {name}")
 
 
 @user.command("list")
@@ -76,7 +76,7 @@ def delete(name: str, *, cluster: Cluster) -> None:
         if not mechanisms:
             raise Failed(f"user {name} does not exist on {cluster}")
         _change(admin, cluster, [UserScramCredentialDeletion(name, one) for one in mechanisms])
-    click.echo(f"deleted user {name}")
+    printing.line(f"deleted user {name}")
 
 
 def _password() -> bytes:

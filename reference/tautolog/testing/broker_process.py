@@ -17,6 +17,7 @@ from typing import Final
 
 from tautolog.net.directory import Refused
 from tautolog.net.run import Options, run
+from tautolog.text import escape_record
 
 READY: Final = b"ready\n"
 """The line that a broker prints when it is ready."""
@@ -119,6 +120,7 @@ def _be_the_broker(options: Options, output: int) -> None:
                 with suppress(OSError):  # the list has the descriptor of the directory itself
                     os.close(descriptor)
         logging.basicConfig(level="INFO", format="%(asctime)s %(levelname)s %(message)s")
+        logging.getLogger().handlers[0].addFilter(escape_record)
         run(options, lambda _: print(READY.decode(), end="", flush=True))  # noqa: T201  # the supervisor reads it
     except Refused as refusal:
         print(refusal, flush=True)  # noqa: T201  # same

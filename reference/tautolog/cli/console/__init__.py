@@ -15,7 +15,7 @@ import threading
 
 import click
 
-from tautolog.cli import logs
+from tautolog.cli import logs, printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.observing import FORMATS
 from tautolog.cli.remote import Cluster, cluster_options
@@ -70,5 +70,5 @@ def console(
                 logging.getLogger("tautolog.console").info("console at %s", access.link(server.url))
                 sys.stdin.read()
             else:
-                click.echo(f"tautolog: console at {access.link(server.url)}")
+                printing.line(f"tautolog: console at {access.link(server.url)}")
                 threading.Event().wait()
