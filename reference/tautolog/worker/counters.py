@@ -14,6 +14,7 @@ class Counters:
         skipped: Messages that were delivered again after they were finished.
         retries: Failed runs of a handler that were followed by another run.
         dead_letters: Messages that went to a dead-letter topic.
+        deleted: Offsets whose records Kafka deleted before the group had finished them.
 
     """
 
@@ -21,3 +22,4 @@ class Counters:
     skipped: int = 0
     retries: int = 0
     dead_letters: int = 0
+    deleted: int = 0

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Collection, Iterable
+from itertools import repeat
 
 
 class Offsets:
@@ -32,6 +33,15 @@ class Offsets:
         self._finished: set[int] = set()
         self._saved = 0
         self._unsaved: list[int] = []
+        self._sizes: dict[int, int] = {}
+        self._bytes = 0
+        self._subtracted = 0  # the sizes of this many offsets of `_unsaved` are no longer in `_bytes`
+
+    @property
+    def unfinished_bytes(self) -> int:
+        """The memory of the unfinished messages. It is counted here and not in `finish`, which runs for each message."""
+        self._subtract_finished()
+        return self._bytes
 
     @property
     def unfinished(self) -> int:
@@ -47,7 +57,26 @@ class Offsets:
         """Add fetched offsets in order. There may be gaps because of compacted records and transaction markers."""
         self._taken.extend(offsets)
         if self._taken:
-            self.next = self._taken[-1] + 1
+            self.next = max(self.next, self._taken[-1] + 1)
+
+    def weigh(self, sizes: dict[int, int]) -> None:
+        """Record the memory of messages by their offset, before they are taken."""
+        self._sizes |= sizes
+        self._bytes += sum(sizes.values())
+
+    def skip_to(self, offset: int) -> None:
+        """Record that there is no further message below `offset`: only markers, or aborted or deleted records.
+
+        >>> offsets = Offsets(10)
+        >>> offsets.take([10])
+        >>> offsets.skip_to(12)
+        >>> offsets.finish([10])
+        >>> offsets.committable
+        12
+        """
+        self.next = max(self.next, offset)
+        if not self._taken:
+            self.committable = self.next
 
     def finish(self, offsets: Collection[int]) -> None:
         """Record that these messages are finished."""
@@ -63,8 +92,14 @@ class Offsets:
         ranges = [range(self._saved, self.committable)] if self.committable > self._saved else []
         ranges += to_ranges(offset for offset in self._unsaved if offset > self.committable)
         self._saved = self.committable
+        self._subtract_finished()
         self._unsaved.clear()
+        self._subtracted = 0
         return ranges
+
+    def _subtract_finished(self) -> None:
+        self._bytes -= sum(map(self._sizes.pop, self._unsaved[self._subtracted :], repeat(0)))
+        self._subtracted = len(self._unsaved)
 
 
 def to_ranges(offsets: Iterable[int]) -> list[range]:
