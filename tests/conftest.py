@@ -12,6 +12,10 @@ from tautolog.core.runtime import Runtime
 
 collect_ignore_glob = ["support/*", "conformance/conversations/*", "conformance/[!t]*.py", "conformance/talk.py"]
 
+os.environ["TAUTOLOG_STOP_ON_BUG"] = (
+    "1"  # for the brokers that tests start: no test may pass over a contained exception
+)
+
 settings.register_profile(
     "default", derandomize=True, max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )

@@ -2,7 +2,7 @@
 
 The caller passes in requests, time, random numbers and a disk, and takes effects out of the outbox (see
 `tautolog.core.node`). The broker does not see bytes, sockets or clocks. An invalid request can close its
-connection, but it cannot stop the broker.
+connection, and so can a bug in its handler. Neither stops the broker.
 
 If only the active controller can execute a request, the broker forwards it.
 """
@@ -10,15 +10,31 @@ If only the active controller can execute a request, the broker forwards it.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from functools import partial
+from typing import Any, Final
 
 from tautolog.core import api
-from tautolog.core.errors import ProtocolError
+from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.messages._base import Message
-from tautolog.core.node import CONTROLLERS, ITSELF, Disconnect, Left, Peer, Ready, Reply, Request
+from tautolog.core.node import (
+    CONTROLLERS,
+    ITSELF,
+    Disconnect,
+    Durable,
+    Failure,
+    FailureKind,
+    Left,
+    Peer,
+    Ready,
+    Reply,
+    Request,
+)
 from tautolog.core.ports import Chance, Instant, Storage
 from tautolog.core.runtime import LocalToken
 from tautolog.core.services import Services
+
+RETRY_MS: Final = 200
+"""A request of this node to itself fails after this time, so that its sender does not repeat it at once."""
 
 
 class Broker(Services):
@@ -51,17 +67,34 @@ class Broker(Services):
         """Handle one request. The answer is in the outbox now, or after a later step."""
         self.now = now
         handle = self._handlers.get((message.key, message.version))
-        if handle is None or sender.listener == CONTROLLERS:
-            handle = self._other(sender, message)
-            if handle is None:
-                return
         try:
+            if handle is None or sender.listener == CONTROLLERS:
+                handle = self._other(sender, message)
+                if handle is None:
+                    return
             answer = handle(self, sender, message)
         except ProtocolError as error:
             self.outbox.append(Disconnect(sender, str(error)))
             return
+        except Exception as error:  # noqa: BLE001  # a failure stays where it happened
+            self._end_request(sender, message, error)
+            return
         if answer is not None:
             self.outbox.append(Reply(message.token, answer))
+
+    def _end_request(self, sender: Peer, request: Request, error: Exception) -> None:
+        """End a request whose handler has raised an exception.
+
+        The client cannot know what was done, and a closed connection says exactly this. A forwarded request gets an error instead.
+        The other broker would send it again after a closed connection, and has more requests on this connection.
+        """
+        if isinstance(request.token, LocalToken) and sender.forwarder is None:
+            self.after(RETRY_MS, partial(request.token.then, Failure(FailureKind.RESET, repr(error))))
+        elif sender.forwarder is not None:
+            self.reply(request.token, ErrorCode.UNKNOWN_SERVER_ERROR, Durable.NOTHING)
+        else:
+            self.outbox.append(Disconnect(sender, ""))
+        self.recover(type(request.body).__name__, error)
 
     def _other(self, sender: Peer, message: Request) -> api.Handle | None:
         """Return the handler for a request of a node, or for a rare request of a client.
@@ -91,17 +124,28 @@ class Broker(Services):
         sender = ITSELF
         if client is not None and client is not ITSELF:
             sender = Peer(ITSELF.connection, client.host, CONTROLLERS, client.principal, ITSELF)
-        answer = self._node_handlers()[key, version](self, sender, Request(key, version, None, body, token))
+        request = Request(key, version, None, body, token)
+        try:
+            answer = self._node_handlers()[key, version](self, sender, request)
+        except Exception as error:  # noqa: BLE001  # a failure stays where it happened
+            if isinstance(error, ProtocolError) and sender.forwarder is not None:
+                self.reply(token, ErrorCode.INVALID_REQUEST)  # the request of the client is invalid: this is no bug
+            else:
+                self._end_request(sender, request, error)
+            return
         if answer is not None:
             self.reply(token, answer)
 
     def disconnected(self, now: Instant, sender: Peer) -> None:
         """A connection has ended, so its open requests need no answer."""
         self.now = now
-        self.fetches.waiting.forget(sender.connection)
-        self.share_fetches.forget(sender.connection)
-        if self.quorum.leader is not None:
-            self.brokers.disconnected(sender.connection)
+        try:
+            self.fetches.waiting.forget(sender.connection)
+            self.share_fetches.forget(sender.connection)
+            if self.quorum.leader is not None:
+                self.brokers.disconnected(sender.connection)
+        except Exception as error:  # noqa: BLE001  # a failure stays where it happened
+            self.recover("the end of a connection", error)
 
     def leave(self, now: Instant) -> None:
         """Prepare for a stop: other brokers become the leaders of this broker's partitions.

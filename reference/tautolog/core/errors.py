@@ -156,4 +156,4 @@ class ProtocolError(Exception):
 
 
 class InvariantBroken(Exception):  # noqa: N818  # it is a bug, not an error of the caller
-    """Tautolog has a bug. The node stops with this message."""
+    """A bug has broken replicated state. The node stops with this message. Any other exception ends only its step."""

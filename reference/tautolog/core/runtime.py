@@ -77,7 +77,7 @@ class Runtime:
         self.chance = chance
         self.now = Instant(0, 0)
         self.timers = Timers()
-        self.slices = Slices(self.timers, lambda: self.now, self.contain)
+        self.slices = Slices(self.timers, lambda: self.now, self.contain, self.recover)
         self.outbox: list[Effect] = []
         self.loggers = Loggers()
         self.traffic: defaultdict[bytes, Traffic] | None = None
@@ -116,6 +116,10 @@ class Runtime:
             raise error
         self.outbox.append(Contained(what, error))
 
+    def recover(self, what: str, error: Exception) -> None:
+        """Contain an exception that has ended a step, and load the state again that the step may have left half changed."""
+        self.contain(what, error)
+
     def when_durable(self, action: Action, after: Durable = Durable.METADATA, *, forced: bool = True) -> None:
         """Run `action` when all data written so far is durable: the whole disk, or only the metadata folder.
 
@@ -146,18 +150,27 @@ class Runtime:
     def durable(self, now: Instant, mark: Action) -> None:
         """The data that a `Synced` effect waited for is durable."""
         self.now = now
-        mark()
+        try:
+            mark()
+        except Exception as error:  # noqa: BLE001  # a failure stays where it happened
+            self.recover("the work after a sync", error)
 
     def answered(self, now: Instant, number: int, outcome: Answer | Failure) -> None:
         """A call has its outcome."""
         self.now = now
-        self._calls.pop(number)(outcome)
+        try:
+            self._calls.pop(number)(outcome)
+        except Exception as error:  # noqa: BLE001  # a failure stays where it happened
+            self.recover("the work after the answer of another node", error)
 
     def wake(self, now: Instant) -> None:
         """Run all timers that have expired."""
         self.now = now
         for action in self.timers.due(now.monotonic_ms):
-            action()
+            try:
+                action()
+            except Exception as error:  # noqa: BLE001  # a failure stays where it happened
+                self.recover("a timer", error)
 
     def next_wake(self) -> int | None:
         """Return when to call `wake` next, in `monotonic_ms`."""

@@ -17,6 +17,7 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.brokers import Brokers
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
+from tautolog.core.errors import InvariantBroken
 from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.messages._base import Message
@@ -29,7 +30,7 @@ from tautolog.core.node import CONTROLLERS, Answer, Disconnect, Durable, Failure
 from tautolog.core.partition.fetches import Fetches
 from tautolog.core.partition.refused import RefusedBatches
 from tautolog.core.partition.replicas import Replicas
-from tautolog.core.ports import Chance, Storage
+from tautolog.core.ports import Chance, NewerDataError, Storage, SyncFailed
 from tautolog.core.producer_ids import ProducerIds
 from tautolog.core.protections import Protection
 from tautolog.core.quorum.member import Timing
@@ -37,17 +38,20 @@ from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.voters import Voters
 from tautolog.core.quotas import Quotas
+from tautolog.core.reloading import reloads
 from tautolog.core.runtime import Runtime
 from tautolog.core.share.coordinator import ShareCoordinator
 from tautolog.core.share.dead_letters import DeadLetters
 from tautolog.core.share.fetches import ShareFetches
 from tautolog.core.share.leader import ShareLeader
 from tautolog.core.situations import Situation
+from tautolog.core.timers import Action
 from tautolog.core.topic_creation import TopicCreation
 from tautolog.core.transactions.coordinator import TransactionCoordinator
 from tautolog.core.transactions.verification import Verification
 
 CLIENTS: Final = "PLAINTEXT"
+RELOAD_AGAIN_MS: Final = 5000
 
 
 class Services(Runtime):
@@ -147,7 +151,40 @@ class Services(Runtime):
             self.share_fetches.changed,
             self.lifecycle.changed,
         ):
-            self.metadata.subscribe(subscriber)
+            self.metadata.subscribe(partial(self._tell, subscriber))
+
+    def _tell(self, subscriber: Callable[[Changes], None], changes: Changes) -> None:
+        """The later subscribers need the change, too, even if this one fails."""
+        try:
+            subscriber(changes)
+        except Exception as error:  # noqa: BLE001  # a failure stays where it happened
+            self.recover("a change of the metadata", error)
+
+    def recover(self, what: str, error: Exception) -> None:
+        """Contain an exception that has ended a step, and load the parts again that it has interrupted."""
+        self.contain(what, error)
+        parts: dict[Action, list[str]] = {
+            self.replicas.replication.reload: ["partition.replication", "partition.fetcher", "partition.isr_changes"],
+            self.groups.reload: ["groups"],
+            self.transactions.reload: ["transactions"],
+            self.share_coordinator.reload: ["share"],
+            self.share_fetches.reload: ["share"],
+            self.lifecycle.reload: ["lifecycle"],
+            self._reload_quorum_soon: ["controller", "quorum"],
+        }
+        for reload in reloads(error, parts, self.replicas):
+            self._reload(reload)
+
+    def _reload(self, reload: Action) -> None:
+        try:
+            reload()
+        except Exception as error:  # noqa: BLE001  # the other parts still serve
+            self.contain("the recovery from an exception", error)
+            self.after(RELOAD_AGAIN_MS, partial(self._reload, reload))
+
+    def _reload_quorum_soon(self) -> None:
+        """The quorum may be further up on the stack, while it commits. So it changes its role in a step of its own."""
+        self.after(0, self.quorum.reload)
 
     @property
     def image(self) -> Image:
@@ -186,11 +223,22 @@ class Services(Runtime):
 
     def restore(self, values: list[bytes], end_offset: int) -> None:
         """Replace the metadata by a snapshot."""
-        self.metadata.restore(values, end_offset)
+        self._apply(self.metadata.restore, values, end_offset)
 
     def commit(self, values: list[bytes], end_offset: int, epoch: int) -> None:  # noqa: ARG002  # offsets are enough here
         """Apply committed metadata."""
-        self.metadata.commit(values, end_offset)
+        self._apply(self.metadata.commit, values, end_offset)
+
+    def _apply(self, apply: Callable[[list[bytes], int], None], values: list[bytes], end_offset: int) -> None:
+        """A node with a half applied record would disagree with all others for ever, so it stops."""
+        try:
+            apply(values, end_offset)
+        except (InvariantBroken, NewerDataError, SyncFailed):
+            raise
+        except Exception as error:
+            if self.metadata.end_offset != end_offset:
+                raise InvariantBroken(f"committed metadata cannot be applied: {error!r}") from error
+            self.recover("the work after a change of the metadata", error)
 
     def snapshot(self) -> list[bytes]:
         """Return a snapshot of the metadata."""

@@ -65,10 +65,11 @@ class Job:
 class Slices:
     """The long work of one node. Jobs take turns, so that a long compaction does not delay the load of a coordinator."""
 
-    def __init__(self, timers: Timers, now: Callable[[], Instant], contain: Contain) -> None:
+    def __init__(self, timers: Timers, now: Callable[[], Instant], contain: Contain, recover: Contain) -> None:
         self._timers = timers
         self._now = now
         self._contain = contain
+        self._recover = recover
         self._jobs: deque[Job] = deque()
         self._timer: Timer | None = None
         self._step_ms = -1
@@ -77,7 +78,8 @@ class Slices:
     def start(self, what: str, work: Work, failed: Action | None = None) -> Job:
         """Do as much of `work` now as the budget of this step allows, and the rest in later steps.
 
-        So small work has ended when this call returns. An exception of the work is contained, and then `failed` runs.
+        So small work has ended when this call returns. An exception of the work is contained. Then `failed` mends what is half
+        done. Without it, the node loads the parts again that the work has used (`Runtime.recover`).
         """
         job = Job(what, work, failed)
         self._advance(job)
@@ -105,8 +107,10 @@ class Slices:
                     self._left -= cost
         except Exception as error:  # noqa: BLE001  # a failure stays in its job
             job.work = None
-            self._contain(job.what, error)
-            if job.failed is not None:
+            if job.failed is None:
+                self._recover(job.what, error)
+            else:
+                self._contain(job.what, error)
                 job.failed()
 
     def _continue_soon(self) -> None:

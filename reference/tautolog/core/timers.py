@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterator
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 Action: TypeAlias = Callable[[], None]
+
+MOST_AT_ONCE: Final = 200
+"""The timers of one step. When thousands of sessions end in the same millisecond, requests are served between them."""
 
 
 class Timer:
@@ -26,14 +29,21 @@ class Timer:
 class Timers:
     """A heap of timers. Timers with the same deadline run in the order in which they were set."""
 
-    __slots__ = ("_heap", "_sequence")
+    __slots__ = ("_earliest_ms", "_heap", "_sequence")
 
     def __init__(self) -> None:
         self._heap: list[tuple[int, int, Timer]] = []
         self._sequence = 0
+        self._earliest_ms: int | None = None
 
     def at(self, deadline_ms: int, action: Action) -> Timer:
-        """Run `action` in the first step at or after `deadline_ms` on the monotonic clock."""
+        """Run `action` in the first step at or after `deadline_ms` on the monotonic clock.
+
+        A timer that another timer sets waits for the next millisecond. Else a periodic timer whose config is 0 would never let the
+        step end.
+        """
+        if self._earliest_ms is not None and deadline_ms < self._earliest_ms:
+            deadline_ms = self._earliest_ms
         timer = Timer(deadline_ms, action)
         self._sequence += 1
         heapq.heappush(self._heap, (deadline_ms, self._sequence, timer))
@@ -49,8 +59,14 @@ class Timers:
     def due(self, monotonic_ms: int) -> Iterator[Action]:
         """Yield the actions that are due. Each is removed just before it runs, so an action may set or cancel other timers."""
         heap = self._heap
-        while heap and heap[0][0] <= monotonic_ms:
-            timer = heapq.heappop(heap)[2]
-            action, timer.action = timer.action, None
-            if action is not None:
-                yield action
+        left = MOST_AT_ONCE
+        self._earliest_ms = monotonic_ms + 1
+        try:
+            while left and heap and heap[0][0] <= monotonic_ms:
+                timer = heapq.heappop(heap)[2]
+                action, timer.action = timer.action, None
+                if action is not None:
+                    left -= 1
+                    yield action
+        finally:
+            self._earliest_ms = None
