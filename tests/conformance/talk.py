@@ -51,10 +51,15 @@ class Connection:
 
     def __init__(self, address: tuple[str, int], client_id: str) -> None:
         self.client_id = client_id
-        self.socket = socket.create_connection(address, ANSWER_SECONDS)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.socket = self.connect(address)
         self.awaited: list[tuple[int, int, int]] = []
         self.correlation = 0
+
+    def connect(self, address: tuple[str, int]) -> Any:
+        """Open the socket."""
+        opened = socket.create_connection(address, ANSWER_SECONDS)
+        opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return opened
 
     def send(self, body: Message, version: int) -> None:
         """Send one request without waiting."""
@@ -155,9 +160,13 @@ class Talk:
             answer = ask()
             if good(answer):
                 return answer
-            select.select([], [], [], 0.05)
+            self.pause(0.05)
         msg = f"{self.name}: never came about; the last answer was {answer!r}"
         raise AssertionError(msg)
+
+    def pause(self, seconds: float) -> None:
+        """Let time pass."""
+        select.select([], [], [], seconds)
 
     # --- names
 
