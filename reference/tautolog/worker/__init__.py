@@ -3,13 +3,18 @@
 Applications import this package. `docs/how-to/write-a-worker.md` shows how to use it. It works with any Kafka.
 """
 
+import logging
+
 try:
     import aiokafka as _aiokafka  # noqa: F401  # only for a clear error message
 except ImportError:
     raise ImportError("tautolog.worker needs aiokafka: run pip install 'tautolog[worker]'") from None
 
+from tautolog.text import escape_record
 from tautolog.worker.errors import Reject, Retry, UsageError, WorkerError
 from tautolog.worker.message import Message
 from tautolog.worker.worker import Worker
 
 __all__ = ["Message", "Reject", "Retry", "UsageError", "Worker", "WorkerError"]
+
+logging.getLogger("tautolog.worker").addFilter(escape_record)  # the text of a message must not forge a line of the log

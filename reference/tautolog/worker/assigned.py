@@ -12,6 +12,7 @@ from tautolog.worker.keys import KeyOrder
 from tautolog.worker.message import Message, Outbox, Record, names
 from tautolog.worker.offsets import Offsets
 from tautolog.worker.store import DeadLetter, Known, Partition
+from tautolog.worker.store.resume import MARK
 from tautolog.worker.subscription import Subscription
 
 MAX_SPAN = 100_000
@@ -81,6 +82,7 @@ class Assigned:
         start: int,
         known: Known,
         held: Mapping[str, int],
+        mark: str = MARK,
     ) -> None:
         self.place = place
         self.log = log
@@ -88,6 +90,8 @@ class Assigned:
         self.offsets = Offsets(start)
         self.committed = start
         self.held = held
+        self.mark = mark
+        self.outbox_bytes = 0
         self.attempts: dict[int, int] = {}
         self.records: dict[int, list[Record]] = {}
         self.skipped = 0
@@ -128,11 +132,14 @@ class Assigned:
         """Keep the records that the run of this message has sent."""
         if outbox.records:
             self.records[message.offset] = outbox.records
+            self.outbox_bytes += sum(record.size for record in outbox.records)
 
     def take_records(self, end: int) -> list[tuple[int, Record]]:
         """Remove the records of the messages below this offset. Return them with the offsets of their messages, in this order."""
         offsets = sorted(offset for offset in self.records if offset < end)
-        return [(offset, record) for offset in offsets for record in self.records.pop(offset)]
+        taken = [(offset, record) for offset in offsets for record in self.records.pop(offset)]
+        self.outbox_bytes -= sum(record.size for _, record in taken)
+        return taken
 
     def accept(self, records: Sequence[Any]) -> list[Job]:
         """Create jobs for fetched records. Return the jobs that may run now."""
@@ -140,6 +147,18 @@ class Assigned:
         messages = [
             Message(r.topic, r.partition, r.offset, r.key, r.value, r.headers, r.timestamp, log) for r in records
         ]
+        return self.accept_messages(messages)
+
+    def accept_unreadable(self, message: Message, reason: str) -> list[Job]:
+        """Make a dead letter of a record batch that cannot be decoded. `message` stands for it."""
+        self._known.dead[message.offset] = DeadLetter(self.subscription.dead_letter, 0, reason)
+        if self._known.is_finished(message.offset):
+            del self._known.dead[message.offset]
+        self._known_until = max(self._known_until, message.offset + 1)
+        return self.accept_messages([message])
+
+    def accept_messages(self, messages: list[Message]) -> list[Job]:
+        """Create jobs for fetched messages. Return the jobs that may run now."""
         self.offsets.take([message.offset for message in messages])
         jobs: list[Job] = []
         if messages[0].offset < self._known_until:

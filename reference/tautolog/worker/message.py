@@ -20,6 +20,12 @@ class Record(NamedTuple):
     topic: str
     fields: dict[str, Any]
 
+    @property
+    def size(self) -> int:
+        """The bytes of key, value and headers."""
+        headers = sum(len(name) + len(value or b"") for name, value in self.fields.get("headers", ()))
+        return len(self.fields.get("key") or b"") + len(self.fields.get("value") or b"") + headers
+
 
 class Outbox:
     """The records that one run of a handler sends. They are written only if the run succeeds."""

@@ -17,7 +17,6 @@ from aiokafka.structs import OffsetAndMetadata
 from tautolog.worker.assigned import Assigned
 from tautolog.worker.history import History
 from tautolog.worker.store import LeaseLost, Progress
-from tautolog.worker.store.resume import MARK
 from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.transactions import Transactions
 
@@ -95,7 +94,9 @@ class Saver:
         """Return the outcome for the history."""
         try:
             async with asyncio.timeout(COMMIT_SECONDS):
-                await self._consumer.commit({p.place: OffsetAndMetadata(offset, MARK) for p, offset in offsets.items()})
+                await self._consumer.commit(
+                    {p.place: OffsetAndMetadata(offset, p.mark) for p, offset in offsets.items()}
+                )
         except (CommitFailedError, IllegalStateError):
             log.info("a rebalance came before offsets were committed: finished messages are fetched again and skipped")
             return "fail"

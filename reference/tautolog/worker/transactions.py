@@ -35,7 +35,6 @@ from tautolog.worker.assigned import Assigned
 from tautolog.worker.dead_letters import reason
 from tautolog.worker.message import Record
 from tautolog.worker.store import DeadLetter, Progress
-from tautolog.worker.store.resume import MARK
 from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.worker import Worker
 
@@ -113,7 +112,7 @@ class Transactions:
                 await producer.begin_transaction()
                 sent = [await producer.send(one.topic, **one.fields) for _, one in records]
                 await asyncio.gather(*sent)  # aiokafka commits the transaction even if a record was refused
-                committed = {partition.place: OffsetAndMetadata(offset, MARK)}
+                committed = {partition.place: OffsetAndMetadata(offset, partition.mark)}
                 await producer.send_offsets_to_transaction(committed, self._worker.group)
                 await producer.commit_transaction()
         except FAILED as error:

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from typing import Any, Literal, TypeVar, get_args
@@ -13,6 +12,7 @@ from typing import Any, Literal, TypeVar, get_args
 from tautolog.worker.errors import UsageError
 from tautolog.worker.message import Message
 from tautolog.worker.retries import RetryPolicy
+from tautolog.worker.stopping import Stopping
 from tautolog.worker.subscription import Handler, Subscription
 
 log = logging.getLogger("tautolog.worker")
@@ -33,6 +33,7 @@ class Worker:
         metrics: HOST:PORT for Prometheus metrics and `/health`, or None.
         concurrency: The number of messages (or batches) that are processed at the same time.
         in_flight: The maximum number of unfinished messages of a partition. Above it, the partition is paused.
+        in_flight_bytes: The memory for fetched and unfinished messages of all partitions together.
         stop_seconds: The time that running handlers have at a rebalance or when the worker stops.
         history: A file to which the worker writes its events, for `tautolog check`.
         kafka: More settings of aiokafka's clients: `ssl_context`, `security_protocol`, `sasl_mechanism` and so on.
@@ -50,6 +51,7 @@ class Worker:
         metrics: str | None = None,
         concurrency: int = 16,
         in_flight: int = 10_000,
+        in_flight_bytes: int = 64 * 2**20,
         stop_seconds: float = 30.0,
         history: str | None = None,
         kafka: Mapping[str, Any] | None = None,
@@ -58,8 +60,10 @@ class Worker:
             raise UsageError("a worker needs the name of its consumer group: Worker(GROUP)")
         if guarantee not in get_args(Guarantee):
             raise UsageError(f"guarantee={guarantee!r}: choose one of {', '.join(get_args(Guarantee))}")
-        if min(concurrency, in_flight) < 1 or stop_seconds < 0:
-            raise UsageError("concurrency and in_flight are numbers from 1, stop_seconds is one from 0")
+        if min(concurrency, in_flight, in_flight_bytes) < 1 or stop_seconds < 0:
+            raise UsageError(
+                "concurrency, in_flight and in_flight_bytes are numbers from 1, stop_seconds is one from 0"
+            )
         self.group = group
         self.bootstrap = bootstrap
         self.store = store
@@ -68,11 +72,12 @@ class Worker:
         self.metrics = metrics
         self.concurrency = concurrency
         self.in_flight = in_flight
+        self.in_flight_bytes = in_flight_bytes
         self.stop_seconds = stop_seconds
         self.history = history
         self.kafka = dict(kafka or {})
         self.subscriptions: dict[str, Subscription] = {}
-        self._stopping = asyncio.Event()
+        self._stopping = Stopping()
 
     def on(
         self,
@@ -128,8 +133,9 @@ class Worker:
         """
         from tautolog.worker.running import run  # noqa: PLC0415  # it imports this module
 
-        await run(self, self._stopping, ready)
+        with self._stopping.run() as stopping:
+            await run(self, stopping, ready)
 
     def stop(self) -> None:
-        """Stop the worker cleanly, and end `run`."""
-        self._stopping.set()
+        """Stop the worker cleanly, and end `run`. Any thread may call this. Afterwards `run` can be called again."""
+        self._stopping.request()

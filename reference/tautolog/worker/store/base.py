@@ -111,6 +111,7 @@ class WorkerStatus:
         ends: the end offsets of these partitions.
         finished, retries, dead_letters: totals since it started.
         uptime: seconds since it started.
+        deleted: the total of offsets that retention deleted before they were read.
 
     """
 
@@ -124,6 +125,7 @@ class WorkerStatus:
     retries: int = 0
     dead_letters: int = 0
     uptime: float = 0.0
+    deleted: int = 0
 
 
 class Store(ABC):

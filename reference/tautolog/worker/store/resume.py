@@ -1,6 +1,6 @@
 """Decides where a worker continues in a new partition, from the committed offset and the store.
 
-A worker commits its offsets with `MARK` as their metadata. Offsets that an operator sets have no such metadata. So the worker
+A worker commits its offsets with metadata that begins with `MARK`. Offsets that an operator sets have no such metadata. So the worker
 recognises an offset that was reset on purpose:
 
 | committed offset in Kafka | the worker |
