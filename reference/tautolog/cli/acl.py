@@ -16,7 +16,11 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
+from tautolog.cli.reading.link import ask_any
 from tautolog.cli.remote import Cluster, Failed, cluster_options
+from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
+from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
+from tautolog.core.messages.describe_acls import DescribeAclsRequest
 from tautolog.core.metadata.acls import (
     ANY,
     CLUSTER_NAME,
@@ -30,6 +34,7 @@ from tautolog.core.metadata.acls import (
     ResourceType,
 )
 
+DESCRIBE_ACLS, CREATE_ACLS, DELETE_ACLS = (29, 1, 3), (30, 1, 3), (31, 1, 3)
 _OPERATIONS: Final = {one.title: one for one in Operation}
 _OF_RESOURCE: Final[dict[int, str]] = {
     ResourceType.TOPIC: "All Read Write Create Delete Alter Describe DescribeConfigs AlterConfigs",
@@ -126,7 +131,8 @@ def add(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
     """  # noqa: D301  # click needs this character
     _check_new(selection)
     acls = [Acl._make(one) for one in selection.filters(WILDCARD, Permission.ALLOW)]
-    cluster.check("the ACLs", *cluster.ask("CreateAcls", creations=[tuple(one) for one in acls]).results)
+    answer = ask_any(cluster, CREATE_ACLS, CreateAclsRequest([AclCreation(*one) for one in acls]))
+    cluster.check("the ACLs", *answer.results)
     _show(acls, as_json=as_json)
 
 
@@ -157,16 +163,7 @@ def list_(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
 
     For a resource, the list also has the prefixes and wildcards that apply to it.
     """
-    answer = cluster.ask(
-        "DescribeAcls",
-        resource_type_filter=ANY,
-        resource_name_filter=None,
-        pattern_type_filter=ANY,
-        principal_filter=None,
-        host_filter=None,
-        operation=ANY,
-        permission_type=ANY,
-    )
+    answer = ask_any(cluster, DESCRIBE_ACLS, DescribeAclsRequest(ANY, None, ANY, None, None, ANY, ANY))
     cluster.check("the list of ACLs", answer)
     filters = [one if selection.prefix else one._replace(pattern_type=MATCH) for one in selection.filters(None, ANY)]
     acls = [_read(resource, entry) for resource in answer.resources for entry in resource.acls]
@@ -180,8 +177,8 @@ def delete(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
 
     Without a resource, an operation or a host, the ACLs for all of them match. ACLs that deny match only with --deny.
     """
-    filters = [tuple(one) for one in selection.filters(None, Permission.ALLOW)]
-    results = cluster.ask("DeleteAcls", filters=filters).filter_results
+    filters = [DeleteAclsFilter(*one) for one in selection.filters(None, Permission.ALLOW)]
+    results = ask_any(cluster, DELETE_ACLS, DeleteAclsRequest(filters)).filter_results
     deleted = [one for result in results for one in result.matching_acls]
     cluster.check("the deletion of ACLs", *results, *deleted)
     if not deleted:

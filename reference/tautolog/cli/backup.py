@@ -14,24 +14,25 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, Final
+from typing import IO, TYPE_CHECKING, Final, NoReturn
 
 import click
 
-from tautolog.cli import backup_file, positions, printing
+from tautolog.cli import backup_file, nulls, positions, printing
 from tautolog.cli.backup_file import Content, Header
 from tautolog.cli.errors import Usage
+from tautolog.cli.positions import by_index
 from tautolog.cli.produce import FLUSH_SECONDS, Sender
+from tautolog.cli.reading.fetching import Fetcher
+from tautolog.cli.reading.link import CHANGE_MS, connect
 from tautolog.cli.records import Outgoing
 from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
 from tautolog.cli.topic import HELP, change_configs, create_topic, describe_topic
 from tautolog.net.directory import sync_folder
 
 if TYPE_CHECKING:
-    from kafka import KafkaAdminClient, KafkaConsumer, TopicPartition
+    from kafka import KafkaAdminClient, TopicPartition
 
-WAIT_SECONDS: Final = 60.0
-"""A backup fails after this time without progress."""
 BATCH_BYTES: Final = 1 << 16
 OVERHEAD_BYTES: Final = 128
 """A batch with one record needs fewer bytes than this, in addition to the key, the value and the headers."""
@@ -51,9 +52,9 @@ def backup(topic: str, file: str, *, cluster: Cluster) -> None:
     with _output(file) as out:
         with cluster.admin() as admin:
             header, starts, ends = _describe(admin, cluster, topic)
-        config = {"isolation_level": "read_committed", "auto_offset_reset": "none", "allow_auto_create_topics": False}
-        with cluster.consumer(**config) as consumer:
-            count = backup_file.write(out, header, _consume(consumer, starts, ends))
+        with connect(cluster, CHANGE_MS) as link:
+            fetcher = Fetcher(link, topic, by_index(ends), committed=True, unreadable=_damaged, deleted=_deleted)
+            count = backup_file.write(out, header, fetcher.read(by_index(starts)))
     printing.line(f"saved {printing.count(count, 'record')} of topic {topic}", err=file == "-")
 
 
@@ -109,38 +110,12 @@ def _describe(
     return Header(topic, len(partitions), copies, configs), starts, ends
 
 
-def _consume(
-    consumer: KafkaConsumer, starts: dict[TopicPartition, int], ends: dict[TopicPartition, int]
-) -> Iterator[Any]:
-    """Yield the records between these offsets."""
-    from kafka.errors import KafkaError, OffsetOutOfRangeError
+def _damaged(reason: str) -> NoReturn:
+    raise Failed(f"the topic cannot be saved: {reason}")
 
-    unfinished = {place: start for place, start in starts.items() if start < ends[place]}
-    consumer.assign(list(unfinished))
-    for place, start in unfinished.items():
-        consumer.seek(place, start)
-    deadline = time.monotonic() + WAIT_SECONDS
-    while unfinished:
-        try:
-            polled = consumer.poll(timeout_ms=200, max_records=5000)
-        except OffsetOutOfRangeError:
-            raise Failed("the cluster deleted records before they were saved: run the backup again") from None
-        except KafkaError:
-            raise
-        except Exception as error:  # noqa: BLE001  # each compression library has its own exceptions
-            raise Failed(f"the topic has a damaged batch, so it cannot be saved: {error}") from None
-        for place, batch in polled.items():
-            yield from (record for record in batch if record.offset < ends[place])
-        for place in list(polled or unfinished):  # markers and aborted records move a position without a record
-            position = consumer.position(place, timeout_ms=1000) or 0
-            if position > unfinished[place]:
-                unfinished[place], deadline = position, time.monotonic() + WAIT_SECONDS
-            if position >= ends[place]:
-                consumer.pause(place)
-                del unfinished[place]
-        if time.monotonic() > deadline:
-            place, offset = min(unfinished.items())
-            raise Failed(f"partition {place.partition} gave no record at offset {offset} for {WAIT_SECONDS:g} s")
+
+def _deleted(_: str) -> NoReturn:
+    raise Failed("the cluster deleted records before they were saved: run the backup again")
 
 
 @click.command(context_settings=HELP)
@@ -234,6 +209,7 @@ def _produce(cluster: Cluster, topic: str, content: Content, records: Iterator[O
     config = {
         "enable_idempotence": True,
         "linger_ms": 50,
+        "value_serializer": nulls.serializer(),
         "batch_size": BATCH_BYTES,
         "max_request_size": max(1 << 20, content.largest_bytes + OVERHEAD_BYTES),
         "delivery_timeout_ms": int(FLUSH_SECONDS * 1000),

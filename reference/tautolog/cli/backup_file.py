@@ -48,7 +48,7 @@ class Content(NamedTuple):
 
 
 def write(file: IO[bytes], header: Header, consumed: Iterable[Any]) -> int:
-    """Write a backup with these records of the client library, and return their number."""
+    """Write a backup with these records, and return their number."""
     count = 0
     with gzip.GzipFile("", "wb", _COMPRESSION, file) as out:
         out.write(json.dumps({FORMAT: VERSION, **attrs.asdict(header)}).encode() + b"\n")

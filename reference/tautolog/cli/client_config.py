@@ -1,14 +1,12 @@
 """The client configs of a command: `--command-config FILE` and `-X NAME=VALUE`.
 
-The names are those of Kafka's Java client, so a file for Kafka's own tools works here. The most common names of librdkafka work,
-too. kafka-python and aiokafka have the same arguments for TLS and SASL, so one translation serves all commands.
+The names are those of Kafka's Java client, so a file for Kafka's own tools works here. The most common names of librdkafka and of
+kafka-python work, too. kafka-python and aiokafka have the same arguments for TLS and SASL, so one translation serves all commands.
 """
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,7 +17,6 @@ from tautolog.core.configs import definitions
 from tautolog.net.security.client import ClientSecurity
 from tautolog.net.security.settings import OAUTHBEARER, SettingsError
 
-_LARGEST_ANSWER: Final = 1024 * 1024
 _SECURITY: Final = ("security.", "ssl.", "sasl.")
 _OF_CLIENTS: Final = ("security.protocol", "sasl.mechanism", "sasl.username", "sasl.password", "ssl.key.location")
 """The security configs that a broker does not have."""
@@ -30,6 +27,16 @@ _OF_LIBRDKAFKA: Final = {
     "ssl.ca.location": "ssl.truststore.location",
     "ssl.certificate.location": "ssl.keystore.location",
 }
+_OF_KAFKA_PYTHON: Final = {
+    "security_protocol": "security.protocol",
+    "sasl_mechanism": "sasl.mechanism",
+    "sasl_plain_username": "sasl.username",
+    "sasl_plain_password": "sasl.password",
+    "ssl_cafile": "ssl.truststore.location",
+    "ssl_certfile": "ssl.keystore.location",
+    "ssl_keyfile": "ssl.key.location",
+    "ssl_password": "ssl.key.password",
+}
 
 
 def read(path: Path | None) -> dict[str, str]:
@@ -39,6 +46,7 @@ def read(path: Path | None) -> dict[str, str]:
 
 def split(properties: dict[str, str]) -> tuple[ClientSecurity | None, dict[str, str]]:
     """Return the security that these configs describe, if they have any, and the other configs."""
+    properties = {_OF_KAFKA_PYTHON.get(name, name): value for name, value in properties.items()}
     others = {name: value for name, value in properties.items() if not name.startswith(_SECURITY)}
     settings = {_OF_LIBRDKAFKA.get(name, name): value for name, value in properties.items() if name not in others}
     if not settings:
@@ -55,28 +63,6 @@ def split(properties: dict[str, str]) -> tuple[ClientSecurity | None, dict[str, 
     except SettingsError as error:
         raise Usage(str(error)) from None
     return security, others
-
-
-def try_login(security: ClientSecurity, connection: socket.socket, host: str) -> None:
-    """Use TLS and log in once, because kafka-python does not say why that fails.
-
-    Raises `OSError`, `LoginError`, and `ProtocolError` if the connection ends without an answer.
-    """
-    from tautolog.core.messages.api_versions import ApiVersionsRequest
-    from tautolog.wire.codec import API_VERSIONS, decode_response, encode_request
-
-    def ask(key: int, version: int, body: Any) -> Any:
-        connection.sendall(b"".join(encode_request(key, version, 0, "tautolog", body)))
-        size = min(int.from_bytes(answers.read(4)), _LARGEST_ANSWER)
-        return decode_response(key, version, answers.read(size))[1]
-
-    if security.tls is not None:
-        connection = security.tls.wrap_socket(connection, server_hostname=host)
-    with connection, connection.makefile("rb") as answers, suppress(StopIteration):
-        ask(API_VERSIONS, 0, ApiVersionsRequest())  # in TLS 1.3, a broker refuses a certificate after the handshake
-        login, answer = security.login(), None
-        while True:
-            answer = ask(*login.send(answer))
 
 
 def unused(names: list[str]) -> None:

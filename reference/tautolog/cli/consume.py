@@ -6,19 +6,20 @@ import os
 import signal
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
 from tautolog.cli import positions, printing, records
 from tautolog.cli.errors import Usage
-from tautolog.cli.remote import Cluster, cluster_options
+from tautolog.cli.reading.fetching import POLL_MS, Fetcher, Gaps
+from tautolog.cli.reading.link import CHANGE_MS, connect
+from tautolog.cli.remote import Cluster, Failed, cluster_options, with_retries
 from tautolog.cli.topic import HELP
 
 if TYPE_CHECKING:
     from kafka import KafkaAdminClient, KafkaConsumer, TopicPartition
-
-POLL_MS: Final = 500
 
 
 @click.command(context_settings=HELP)
@@ -65,6 +66,7 @@ def consume(
         raise Usage("-f and --json cannot be combined: give one of them")
     position = positions.parse(begin, "--from")
     write = _Writer(records.to_json if as_json else records.printer(text if text is not None else "%s\\n"), limit)
+    committed = (cluster.config("isolation.level") or isolation) == "read_committed"
     before = signal.signal(signal.SIGTERM, _end)
     try:
         with cluster.admin() as admin:
@@ -72,18 +74,23 @@ def consume(
 
             indexes = positions.partitions_of(admin, cluster, topic, wanted)
             places = [TopicPartition(topic, index) for index in indexes]
-            starts, ends = positions.bounds(admin, places, committed=isolation == "read_committed")
+            starts, ends = positions.bounds(admin, places, committed=committed)
             begins = positions.resolve(admin, position, starts, ends)
             if group is not None and wanted:
                 begins.update(_committed(admin, group, places))
-        config = {"group_id": group, "isolation_level": isolation, "auto_offset_reset": "earliest"}
-        with cluster.consumer(**config) as consumer:
-            reader = _Reader(consumer, begins, None if follow else ends, commits=group is not None)
-            if group is None or wanted:
-                reader.take(places)
+        with ExitStack() as stack:
+            link = stack.enter_context(connect(cluster, CHANGE_MS))
+            last = None if follow else positions.by_index(ends)
+            gaps = Gaps()
+            unreadable = gaps.report if group is None else _stop  # a commit would hide the batch from the group
+            fetcher = Fetcher(link, topic, last, committed=committed, unreadable=unreadable)
+            member = None if group is None else _Member(stack.enter_context(cluster.consumer(group_id=group)), topic)
+            if member is None or wanted:
+                fetcher.positions = positions.by_index(begins)
             else:
-                reader.join(topic)
-            reader.run(write)
+                member.join(positions.by_index(begins))
+            _print(fetcher, member, write, follow=follow)
+        gaps.fail_if_any()
     except KeyboardInterrupt:
         write.flush()
     except BrokenPipeError:
@@ -97,9 +104,11 @@ def _end(_number: int, _frame: Any) -> None:
     raise KeyboardInterrupt
 
 
-def _committed(admin: KafkaAdminClient, group: str, places: list[TopicPartition]) -> dict[TopicPartition, int]:
-    from tautolog.cli.remote import with_retries
+def _stop(reason: str) -> NoReturn:
+    raise Failed(f"{reason}; to continue after it, use tautolog group reset")
 
+
+def _committed(admin: KafkaAdminClient, group: str, places: list[TopicPartition]) -> dict[TopicPartition, int]:
     found = with_retries(lambda: admin.list_group_offsets({group: places}))[group]
     return {place: entry.offset for place, entry in found.items() if entry.offset >= 0}
 
@@ -128,95 +137,82 @@ class _Writer:
         self._out.flush()
 
 
-class _Reader:
-    """Reads its partitions up to `ends`, or without end if `ends` is None."""
+def _print(fetcher: Fetcher, member: _Member | None, out: _Writer, *, follow: bool) -> None:
+    """Print until the end or the limit. A member commits each position, because control records are not printed."""
+    while not out.full:
+        settled = member is None or member.settle(fetcher.positions)
+        try:
+            for record in fetcher.poll() if settled else ():
+                out.write(record)
+                if out.full:
+                    break
+        except Failed:
+            _finish(fetcher, member, out)
+            raise
+        _finish(fetcher, member, out)
+        if settled and not follow and not fetcher.unfinished():
+            return
 
-    def __init__(
-        self,
-        consumer: KafkaConsumer,
-        begins: dict[TopicPartition, int],
-        ends: dict[TopicPartition, int] | None,
-        *,
-        commits: bool,
-    ) -> None:
-        self.consumer = consumer
-        self._begins = begins
-        self._ends = ends
-        self._commits = commits
-        self.joined = False
-        self.fresh: set[TopicPartition] = set()
 
-    def take(self, places: list[TopicPartition]) -> None:
-        """Read these partitions without joining a group."""
-        self.consumer.assign(places)
-        for place in places:
-            self.consumer.seek(place, self._begins[place])
-        self.joined = True
+def _finish(fetcher: Fetcher, member: _Member | None, out: _Writer) -> None:
+    out.flush()
+    if member is not None:
+        member.commit(fetcher.positions)
 
-    def join(self, topic: str) -> None:
-        """Join the group and read the partitions that it assigns."""
+
+class _Member:
+    """Takes part in a group. The client gets partitions and commits offsets, but it reads no records: its partitions are paused."""
+
+    def __init__(self, consumer: KafkaConsumer, topic: str) -> None:
+        self._consumer = consumer
+        self._topic = topic
+        self._begins: dict[int, int] | None = None
+        self._committed: dict[int, int] = {}
+        self._assigned: list[TopicPartition] | None = None
+        """The last assignment, or None during a rebalance."""
+        self._taken: list[TopicPartition] | None = None
+
+    def join(self, begins: dict[int, int]) -> None:
+        """Join the group. A partition without a committed offset begins at `begins`."""
         from kafka import ConsumerRebalanceListener
 
-        reader = self
+        def revoked(_listener: object, _places: Any) -> None:
+            self._assigned = None
 
-        class Listener(ConsumerRebalanceListener):  # type: ignore[misc]  # a class of an untyped library
-            """The client calls this on its own thread, where nothing may block."""
+        def assigned(_listener: object, places: Any) -> None:
+            self._consumer.pause(*places)
+            self._assigned = sorted(self._consumer.assignment())
 
-            def on_partitions_revoked(self, revoked: Any) -> None:
-                reader.fresh.difference_update(revoked)  # printed records are committed already
+        # the client calls these on its own thread, where nothing may block
+        methods = {"on_partitions_revoked": revoked, "on_partitions_assigned": assigned}
+        self._begins = begins
+        self._consumer.partitions_for_topic(self._topic)  # without it, the client may assign nothing in its first round
+        self._consumer.subscribe([self._topic], listener=type("Listener", (ConsumerRebalanceListener,), methods)())
 
-            def on_partitions_assigned(self, assigned: Any) -> None:
-                reader.joined = True
-                reader.fresh.update(assigned)
-                reader.consumer.pause(*assigned)
+    def settle(self, offsets: dict[int, int]) -> bool:
+        """Take part in a rebalance, and put its result into `offsets`. Return whether the member knows its partitions."""
+        if self._begins is None:
+            return True
+        self._consumer.poll(timeout_ms=POLL_MS if self._assigned is None else 1)
+        assigned = self._assigned
+        if assigned is not self._taken:
+            self._taken, self._committed = assigned, {}
+            offsets.clear()
+            for place in assigned or ():
+                offset = self._consumer.committed(place)
+                offsets[place.partition] = self._begins.get(place.partition, 0) if offset is None else offset
+        return assigned is not None
 
-        self.consumer.subscribe([topic], listener=Listener())
+    def commit(self, offsets: dict[int, int]) -> None:
+        """Commit the offsets that have changed."""
+        from kafka import OffsetAndMetadata, TopicPartition
+        from kafka.errors import CommitFailedError, RebalanceInProgressError
 
-    def settle(self) -> None:
-        """Start new partitions at the committed offset of the group, or else at the position that the user gave."""
-        for place in sorted(self.fresh):
-            if self.consumer.committed(place) is None and place in self._begins:
-                self.consumer.seek(place, self._begins[place])
-            self.consumer.resume(place)
-            self.fresh.discard(place)
-
-    def run(self, out: _Writer) -> None:
-        """Print until the end and commit the printed records. Then commit the end, because control records are not printed."""
-        while not out.full and not self._at_end():
-            polled = self.consumer.poll(timeout_ms=POLL_MS)
-            self.settle()
-            done = {place: self._print(out, place, batch) for place, batch in polled.items()}
-            if done:
-                out.flush()
-                self._commit(done)
-        if self._ends is not None and not out.full:
-            self._commit({place: self._ends[place] for place in self.consumer.assignment() if place in self._ends})
-
-    def _print(self, out: _Writer, place: TopicPartition, batch: list[Any]) -> int:
-        """Print a batch up to the end and the limit. Return the offset of the next record to print."""
-        end = None if self._ends is None else self._ends.get(place)
-        for record in batch:
-            if out.full or (end is not None and record.offset >= end):
-                return int(record.offset)
-            out.write(record)
-        return int(self.consumer.position(place))
-
-    def _at_end(self) -> bool:
-        if self._ends is None or not self.joined or self.fresh:
-            return False
-        return all(
-            self._ends.get(place, 0) <= self._begins.get(place, 0) or self.consumer.position(place) >= self._ends[place]
-            for place in self.consumer.assignment()
-            if place in self._ends
-        )
-
-    def _commit(self, done: dict[TopicPartition, int]) -> None:
-        if not self._commits:
-            return
-        from kafka.errors import CommitFailedError
-        from kafka.structs import OffsetAndMetadata
-
+        changed = offsets.items() - self._committed.items()
+        entries = {TopicPartition(self._topic, index): OffsetAndMetadata(offset, "", -1) for index, offset in changed}
+        self._committed = dict(offsets)
         try:
-            self.consumer.commit({place: OffsetAndMetadata(offset, "", -1) for place, offset in done.items()})
-        except CommitFailedError:
+            if entries:
+                self._consumer.commit(entries)
+        except (CommitFailedError, RebalanceInProgressError):
             printing.problem("the group assigned the partitions to another member: some records may be printed again")

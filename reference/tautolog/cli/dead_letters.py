@@ -20,7 +20,7 @@ from uuid import UUID
 import click
 from attrs import frozen
 
-from tautolog.cli import positions, printing, records
+from tautolog.cli import nulls, positions, printing, records
 from tautolog.cli.errors import Usage
 from tautolog.cli.produce import Sender
 from tautolog.cli.remote import Cluster, Failed, cluster_options, with_retries
@@ -277,7 +277,9 @@ def send_back(
 ) -> dict[str, int]:
     """Redrive dead letters, and call `each` for them. Return the number of acknowledged messages for each source topic."""
     sources: dict[str, _Source] = {}
-    with cluster.producer(acks="all", enable_idempotence=True, linger_ms=5) as producer:
+    with cluster.producer(
+        acks="all", enable_idempotence=True, linger_ms=5, value_serializer=nulls.serializer()
+    ) as producer:
         for letter in letters:
             if letter.source not in sources:
                 sources[letter.source] = _Source(cluster, producer, letter.source)

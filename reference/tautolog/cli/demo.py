@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from tautolog.campaign.demo.breaks import BREAKS
-from tautolog.cli import printing
+from tautolog.cli import client_library, printing
 from tautolog.cli.errors import BUG, USAGE, Usage
 from tautolog.cli.printing import count
 
@@ -47,6 +47,7 @@ def demo(*, out: Path, brokers: int | None, defect: str | None) -> int:
         raise Usage(f"--break {defect}: there is no such defect; choose one of {', '.join(BREAKS)}")
     if defect is not None and brokers is not None and brokers > 1:
         raise Usage("--break adds a defect to a single broker: leave out --brokers")
+    client_library.require()
     console = printing.console()
     measured = _run(out, brokers or (3 if defect is None else 1), defect, console)
     from tautolog_checkers import check_history

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import threading
+import time
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -9,8 +11,8 @@ import click
 from tautolog.cli import positions, printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.reading import groups, partitions
-from tautolog.cli.reading.link import Link
-from tautolog.cli.remote import Cluster, Failed, cluster_options, with_retries
+from tautolog.cli.reading.link import CHANGE_MS, Link, connect
+from tautolog.cli.remote import TIMEOUT_SECONDS, Cluster, Failed, cluster_options, is_temporary, with_retries
 from tautolog.cli.topic import HELP
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import alter_share_group_offsets as share
@@ -53,8 +55,8 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, with_members: bool, as
 
     With --members, show the members and their partitions instead.
     """
-    with cluster.admin() as admin:
-        documents = [_describe(Link(cluster, admin), name) for name in names]
+    with connect(cluster, CHANGE_MS) as link:
+        documents = [_describe(link, name) for name in names]
     if as_json:
         printing.show_json(documents)
         return
@@ -93,9 +95,8 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, with_members: bool, as
 def reset(name: str, *, cluster: Cluster, topics: tuple[str, ...], target: str, dry_run: bool, as_json: bool) -> None:
     """Change the committed offsets of a group that has no members. For a share group, change its start offsets."""
     position = positions.parse(target, "--to")
-    with cluster.admin() as admin:
+    with cluster.admin() as admin, connect(cluster, CHANGE_MS) as link:
         places = [place for text in topics for place in _places(admin, cluster, text)]
-        link = Link(cluster, admin)
         found = _read_empty(link, name)
         starts, ends = positions.bounds(admin, places)
         offsets = positions.resolve(admin, position, starts, ends)
@@ -120,9 +121,9 @@ def reset(name: str, *, cluster: Cluster, topics: tuple[str, ...], target: str, 
 @cluster_options
 def delete(names: tuple[str, ...], *, cluster: Cluster) -> None:
     """Delete groups without members, and their committed offsets."""
-    from kafka import errors
-
     with cluster.admin() as admin:
+        from kafka import errors
+
         results = with_retries(lambda: admin.delete_groups(list(names)))
     failures = []
     for name in names:
@@ -143,19 +144,16 @@ def _listed(admin: KafkaAdminClient) -> dict[str, dict[str, Any]]:
 
 def _read(link: Link, name: str) -> groups.Group | None:
     """Return a group with its members and offsets, or None if it does not exist."""
-    from kafka.errors import for_code
-
-    def attempt() -> groups.Group | None:
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while True:
         listed, error = groups.listed(link, [broker.node_id for broker in link.metadata([]).brokers])
         found = next((groups.read(link, one) for one in listed if one.name == name), None)
         error = error if found is None else found.error
-        if error and for_code(error).retriable:
-            raise for_code(error)
-        if error:
+        if not error:
+            return found
+        if not is_temporary(error) or time.monotonic() > deadline:
             raise Failed(link.cluster.refusal(f"group {name}", error, None))
-        return found
-
-    return with_retries(attempt)
+        threading.Event().wait(0.1)
 
 
 def _describe(link: Link, name: str) -> dict[str, Any]:
@@ -186,7 +184,7 @@ def _read_empty(link: Link, name: str) -> groups.Group | None:
 
 
 def _commit(admin: KafkaAdminClient, cluster: Cluster, name: str, offsets: dict[TopicPartition, int]) -> None:
-    from kafka.structs import OffsetAndMetadata
+    from kafka import OffsetAndMetadata
 
     entries = {place: OffsetAndMetadata(offset, "", None) for place, offset in offsets.items()}
     for place, error in with_retries(lambda: admin.alter_group_offsets(name, entries)).items():

@@ -6,8 +6,10 @@ calls its serializer after its checks, and the serializer turns each placeholder
 
 from __future__ import annotations
 
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
+from tautolog.cli import client_library
 from tautolog.cli.records import Outgoing
 
 if TYPE_CHECKING:
@@ -28,15 +30,22 @@ class _Headers(list[tuple[str, bytes | None]]):
         return False
 
 
-class _Serializer:
-    def serialize(self, _topic: str, headers: _Headers, value: bytes) -> bytes | None:
-        headers[:] = [(name, None if data is _NULL else data) for name, data in headers]
-        return None if value is _NULL else value
+@cache
+def serializer() -> Any:
+    """Return the `value_serializer` of a producer for `send`."""
+    client_library.require()
+    from kafka import Serializer
+
+    class Nulls(Serializer):  # type: ignore[misc]  # a class of an untyped library
+        def serialize(self, _topic: str, headers: _Headers, value: bytes) -> bytes | None:
+            headers[:] = [(name, None if data is _NULL else data) for name, data in headers]
+            return None if value is _NULL else value
+
+    return Nulls()
 
 
 def send(producer: KafkaProducer, topic: str, record: Outgoing) -> Any:
-    """Send any record, and return the future of the library. This replaces the value serializer of the producer."""
-    producer.config["value_serializer"] = _Serializer()
+    """Send any record, and return the future of the library. The producer must have the `serializer`."""
     headers = _Headers((name, _NULL if data is None else data) for name, data in record.headers)
     value = _NULL if record.value is None else record.value
     return producer.send(topic, value, record.key, headers, record.partition, record.timestamp)

@@ -74,13 +74,17 @@ def bounds(
     admin: KafkaAdminClient, partitions: list[TopicPartition], *, committed: bool = False
 ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
     """Return the start and end offsets. With `committed`, the end is the last stable offset."""
-    from kafka.admin import OffsetSpec
-    from kafka.protocol.consumer import IsolationLevel
+    from kafka import IsolationLevel, OffsetSpec
 
     level = IsolationLevel.READ_COMMITTED if committed else IsolationLevel.READ_UNCOMMITTED
     starts = _offsets(admin, dict.fromkeys(partitions, OffsetSpec.EARLIEST), level)
     ends = _offsets(admin, dict.fromkeys(partitions, OffsetSpec.LATEST), level)
     return starts, ends
+
+
+def by_index(offsets: dict[TopicPartition, int]) -> dict[int, int]:
+    """Return the offsets of one topic by the numbers of their partitions."""
+    return {place.partition: offset for place, offset in offsets.items()}
 
 
 def resolve(
@@ -96,7 +100,7 @@ def resolve(
     elif position.kind == "offset":
         wanted = dict.fromkeys(ends, position.value)
     else:
-        from kafka.protocol.consumer import IsolationLevel
+        from kafka import IsolationLevel
 
         found = _offsets(admin, dict.fromkeys(ends, position.value), IsolationLevel.READ_UNCOMMITTED)
         wanted = {tp: ends[tp] if offset < 0 else offset for tp, offset in found.items()}  # no record is that new

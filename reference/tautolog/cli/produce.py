@@ -83,6 +83,7 @@ def produce(
         "enable_idempotence": acks == "all",
         "compression_type": None if compression == "none" else compression,
         "linger_ms": 5,
+        "value_serializer": nulls.serializer(),
         "max_block_ms": 10_000,
         "delivery_timeout_ms": int(FLUSH_SECONDS * 1000),
     }
@@ -119,7 +120,7 @@ def _lines(separator: bytes | None, *, as_json: bool) -> Iterator[records.Outgoi
 
 
 class Sender:
-    """Sends records, counts the acknowledged ones and keeps the first error."""
+    """Sends records, counts the acknowledged ones and keeps the first error. The producer needs `nulls.serializer`."""
 
     def __init__(self, producer: KafkaProducer, cluster: Cluster, topic: str) -> None:
         self.done = self._sent = 0

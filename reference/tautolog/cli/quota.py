@@ -9,9 +9,13 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
+from tautolog.cli.reading.link import ask_any
 from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import alter_client_quotas as alter
+from tautolog.core.messages.describe_client_quotas import DescribeClientQuotasRequest
 
+DESCRIBE_QUOTAS, ALTER_QUOTAS = (48, 0, 1), (49, 0, 1)
 DEFAULT: Final = "*"
 KINDS: Final = ("user", "client-id", "ip")
 
@@ -83,8 +87,12 @@ def _entity(options: Mapping[str, str | None]) -> dict[str, str]:
 
 
 def _alter(cluster: Cluster, entity: Mapping[str, str], changes: list[tuple[str, float, bool]]) -> None:
-    parts = [(kind, None if name == DEFAULT else name) for kind, name in entity.items()]
-    answer = cluster.ask("AlterClientQuotas", entries=[(parts, changes)], validate_only=False)
+    parts = [
+        alter.AlterClientQuotasRequestEntityData(kind, None if name == DEFAULT else name)
+        for kind, name in entity.items()
+    ]
+    wanted = alter.AlterClientQuotasRequestEntryData(parts, [alter.OpData(*change) for change in changes])
+    answer = ask_any(cluster, ALTER_QUOTAS, alter.AlterClientQuotasRequest([wanted]))
     for entry in answer.entries:
         if entry.error_code == ErrorCode.INVALID_REQUEST:  # only the cluster knows its names and ranges
             raise Usage(cluster.refusal("the quotas", entry.error_code, entry.error_message))
@@ -93,7 +101,7 @@ def _alter(cluster: Cluster, entity: Mapping[str, str], changes: list[tuple[str,
 
 def _all(cluster: Cluster) -> list[tuple[dict[str, str], str, float]]:
     """Return the entity, the name and the value of each quota."""
-    answer = cluster.ask("DescribeClientQuotas", components=[], strict=False)
+    answer = ask_any(cluster, DESCRIBE_QUOTAS, DescribeClientQuotasRequest())
     cluster.check("the list of quotas", answer)
     return [
         ({part.entity_type: part.entity_name or DEFAULT for part in entry.entity}, one.key, one.value)

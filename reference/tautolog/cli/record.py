@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import client_library, printing
 from tautolog.cli.check import check_one, print_verdict
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
@@ -73,6 +73,7 @@ def record(
 
     Exit codes: 0 holds, 1 violated, 2 unknown.
     """
+    client_library.require()
     from tautolog.campaign.live.history_file import HistoryFile
     from tautolog_checkers.files import Options
 

@@ -16,7 +16,7 @@ from tautolog.cli.errors import Usage
 from tautolog.text import json_text
 
 Printer = Callable[[Any], bytes]
-"""Takes a record of the client library and returns the bytes to print."""
+"""Takes a record and returns the bytes to print."""
 
 
 class Outgoing(NamedTuple):

@@ -1,13 +1,12 @@
 """Connects the commands to a Kafka cluster: shared options, clients and error messages.
 
-The commands work with any Kafka cluster. They use kafka-python, which is imported when a command runs, so that `--help` stays
-fast. Its log is turned off, because the command prints each error itself. An error of the cluster exits with 1, wrong usage
-with 64.
+The commands work with any Kafka cluster. They use the public interface of kafka-python, which is imported when a command runs, so
+that `--help` stays fast. For all else they have connections of their own (`reading/link.py`). An error of the cluster exits with 1,
+wrong usage with 64.
 """
 
 from __future__ import annotations
 
-import logging
 import re
 import select
 import socket
@@ -15,16 +14,15 @@ import ssl
 import struct
 import threading
 import time
-import warnings
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from importlib import import_module
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from tautolog.cli import client_config, printing
+from tautolog.cli import client_config, client_library, printing, tunnel
+from tautolog.cli.connection import Connection
 from tautolog.cli.errors import Usage
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.security.scram import LoginError
@@ -48,6 +46,10 @@ TIMEOUT_SECONDS: Final = 10.0
 LIMIT_HINT: Final = "it may also have reached a limit of connections"
 _CLOSED: Final = (ssl.SSLEOFError, ConnectionResetError, BrokenPipeError, ProtocolError)
 """The peer has closed the connection. The error depends on whether our request arrived before that."""
+BROKEN: Final = (OSError, ProtocolError, LoginError, SettingsError)
+"""The errors of a `Connection`."""
+_OF_CONNECTIONS: Final = ("client.id", "request.timeout.ms", "proxy.url", "socks5.proxy")
+"""The client configs, other than those for security, that a `Connection` uses."""
 
 Result = TypeVar("Result")
 
@@ -127,8 +129,8 @@ class Cluster:
         self.name = ",".join(f"{host}:{port}" for host, port in self.addresses)
         self.security, self.properties = client_config.split((from_file or {}) | properties)
         self._optional = [name for name in self.properties if name not in properties]
-        if self._optional:
-            client_config.unused([name for name in self._optional if not _is_client_config(name)])
+        self._checked = False
+        """Whether each config has been used by a client, or has been named as one without effect."""
 
     def __str__(self) -> str:
         return self.name
@@ -143,7 +145,7 @@ class Cluster:
     @contextmanager
     def admin(self, **config: Any) -> Iterator[KafkaAdminClient]:
         """Open an admin client and close it at the end."""
-        _silence_client_log()
+        client_library.require()
         from kafka import KafkaAdminClient
 
         client = self._connect(KafkaAdminClient, config)
@@ -156,7 +158,7 @@ class Cluster:
     @contextmanager
     def producer(self, **config: Any) -> Iterator[KafkaProducer]:
         """Open a producer. Closing it waits for open sends, unless the command failed."""
-        _silence_client_log()
+        client_library.require()
         from kafka import KafkaProducer
         from kafka.errors import KafkaTimeoutError
 
@@ -172,7 +174,7 @@ class Cluster:
     @contextmanager
     def consumer(self, **config: Any) -> Iterator[KafkaConsumer]:
         """Open a consumer without automatic commits. At the end it leaves its group."""
-        _silence_client_log()
+        client_library.require()
         from kafka import KafkaConsumer
 
         client = self._connect(KafkaConsumer, {"enable_auto_commit": False, **config})
@@ -198,12 +200,45 @@ class Cluster:
             raise Failed(f"{error.args[0] if error.args else error}: run pip install 'tautolog[codecs]'") from None
         except KafkaError as error:
             raise Failed(f"{self} cannot be used: {error}") from None
+        except UnicodeEncodeError as error:
+            raise Usage(f"{error.object} is not valid UTF-8") from None
 
-    def ask(self, name: str, **fields: Any) -> Any:
-        """Send the request with this name to any broker. The admin client lacks some APIs, and drops the error messages of others."""
-        with self.admin() as admin:
-            request = getattr(import_module("kafka.protocol.admin"), f"{name}Request")(**fields)
-            return admin._manager.run(admin._manager.send, request)  # noqa: SLF001  # there is no public method for it
+    def first_connection(self, answer_ms: int) -> tuple[tuple[str, int], Connection]:
+        """Return a bootstrap address that answers, and a connection to it."""
+        if not self._checked:
+            self._checked = True
+            others = [name for name in self.properties if name.replace("_", ".") not in _OF_CONNECTIONS]
+            for name in (name for name in others if name not in self._optional):
+                if not _is_client_config(name):
+                    raise Usage(f"-X {name}: the client has no config with this name")
+                printing.problem(f"-X: this command does not use {name}")
+            client_config.unused([name for name in others if name in self._optional])
+        address = self._first_to_answer()
+        try:
+            return address, self.connection(address, answer_ms)
+        except BROKEN:
+            raise self._silent() from None
+
+    def connection(self, address: tuple[str, int], answer_ms: int) -> Connection:
+        """Connect to a broker and log in. `answer_ms` is the default of `request.timeout.ms`. Raises one of `BROKEN`."""
+        timeout = self.config("request.timeout.ms") or str(answer_ms)
+        if not timeout.isdecimal() or not 0 < int(timeout) < 2**31:
+            raise Usage(f"-X request.timeout.ms: {timeout!r} is not a number from 1 to {2**31 - 1}")
+        connected = self._socket(*address, int(timeout) / 1000)
+        return Connection(connected, address[0], self.security, self.config("client.id") or "tautolog")
+
+    def config(self, name: str) -> str | None:
+        """Return the value of a client config. kafka-python's spelling of the name counts, too."""
+        return self.properties.get(name) or self.properties.get(name.replace(".", "_"))
+
+    @property
+    def _proxy(self) -> str | None:
+        return self.config("proxy.url") or self.config("socks5.proxy")
+
+    def _socket(self, host: str, port: int, seconds: float) -> socket.socket:
+        if self._proxy is None:
+            return socket.create_connection((host, port), seconds)
+        return tunnel.connect(self._proxy, host, port, seconds)
 
     def check(self, what: str, *results: Any) -> None:
         """Fail if one of these parts of an answer has an error."""
@@ -225,6 +260,9 @@ class Cluster:
     def _connect(self, client: Callable[..., Any], config: dict[str, Any]) -> Any:
         from kafka.errors import KafkaConfigurationError, KafkaError
 
+        if not self._checked:
+            client_config.unused([name for name in self._optional if not _is_client_config(name)])
+        self._checked = True
         options = {
             "bootstrap_servers": [f"{host}:{port}" for host, port in self.addresses],
             "client_id": "tautolog",
@@ -232,8 +270,8 @@ class Cluster:
             **config,
             **self._client_config(client),
         }
-        if "proxy_url" not in options:
-            options["bootstrap_servers"] = self._first_to_answer()
+        if self._proxy is None:
+            options["bootstrap_servers"] = "{}:{}".format(*self._first_to_answer())
         try:
             return client(**options)
         except (KafkaConfigurationError, AssertionError, ValueError) as error:
@@ -258,21 +296,21 @@ class Cluster:
                 raise Usage(f"-X {name}: {value!r} is not a number") from None
         return found
 
-    def _first_to_answer(self) -> str:
+    def _first_to_answer(self) -> tuple[str, int]:
         """Return the first address that answers. The client library waits for a random one, which may hang.
 
-        Fails at once, with the reason, if no address accepts a connection.
+        Fails at once, with the reason, if no address accepts a connection. It logs in, because the library does not say why that fails.
         """
         reason = refusal = ""
         with ExitStack() as stack:
-            asked: dict[socket.socket, str] = {}
+            asked: dict[socket.socket, tuple[str, int]] = {}
             for host, port in self.addresses:
                 try:
-                    connection = stack.enter_context(socket.create_connection((host, port), CONNECT_SECONDS))
+                    connection = stack.enter_context(self._socket(host, port, CONNECT_SECONDS))
                     if self.security is not None:
                         connection.settimeout(ANSWER_SECONDS)
-                        client_config.try_login(self.security, connection, host)
-                        return f"{host}:{port}"
+                        Connection(connection, host, self.security, "tautolog").close()
+                        return host, port
                     connection.sendall(API_VERSIONS)
                 except _CLOSED:
                     check = "check security.protocol and the certificate of this client"
@@ -284,7 +322,7 @@ class Cluster:
                 except OSError as error:
                     reason = "no answer in time" if isinstance(error, TimeoutError) else error.strerror or str(error)
                     continue
-                asked[connection] = f"{host}:{port}"
+                asked[connection] = host, port
                 answered, _, _ = select.select(asked, [], [], NEXT_SECONDS)
                 if answered:
                     return asked[answered[0]]
@@ -310,6 +348,25 @@ _PLAIN: Final[dict[int, str]] = {
 }
 """The messages for some error codes."""
 
+_TEMPORARY: Final = frozenset(
+    {
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.LEADER_NOT_AVAILABLE,
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.REPLICA_NOT_AVAILABLE,
+        ErrorCode.REQUEST_TIMED_OUT,
+        ErrorCode.KAFKA_STORAGE_ERROR,
+        ErrorCode.FENCED_LEADER_EPOCH,
+        ErrorCode.UNKNOWN_LEADER_EPOCH,
+        ErrorCode.OFFSET_NOT_AVAILABLE,
+        ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+        ErrorCode.COORDINATOR_NOT_AVAILABLE,
+        ErrorCode.NOT_COORDINATOR,
+        ErrorCode.UNSTABLE_OFFSET_COMMIT,
+    }
+)
+
 _RESULT = re.compile(r"\[Error (-?\d+)\] \w+(?:: (.*))?", re.DOTALL)
 
 
@@ -324,6 +381,11 @@ def error_in(result: str | None) -> tuple[int, str] | None:
         return None
     found = _RESULT.fullmatch(result)
     return (int(found[1]), found[2] or "") if found else (int(ErrorCode.UNKNOWN_SERVER_ERROR), result)
+
+
+def is_temporary(code: int) -> bool:
+    """Whether the same request may succeed after a new look at the leaders and the coordinators."""
+    return code in _TEMPORARY
 
 
 def with_retries(call: Callable[[], Result]) -> Result:
@@ -350,17 +412,7 @@ def _address(text: str) -> tuple[str, int]:
 
 
 def _is_client_config(name: str) -> bool:
-    _silence_client_log()
+    client_library.require()
     from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
 
     return any(name.replace(".", "_") in one.DEFAULT_CONFIG for one in (KafkaAdminClient, KafkaConsumer, KafkaProducer))
-
-
-def _silence_client_log() -> None:
-    """Turn off the log and the import warnings of the client library."""
-    logger = logging.getLogger("kafka")
-    logger.addHandler(logging.NullHandler())
-    logger.propagate = False
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore")
-        import kafka  # noqa: F401  # its import raises deprecation warnings

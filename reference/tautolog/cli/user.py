@@ -2,18 +2,26 @@
 
 from __future__ import annotations
 
+import hashlib
+import secrets
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
+from tautolog.cli.reading.link import CHANGE_MS, FIRST, Link, connect
 from tautolog.cli.remote import Cluster, Failed, cluster_options
+from tautolog.core.messages.alter_user_scram_credentials import (
+    AlterUserScramCredentialsRequest,
+    ScramCredentialDeletion,
+    ScramCredentialUpsertion,
+)
+from tautolog.core.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
 from tautolog.core.security import scram
 
-if TYPE_CHECKING:
-    from kafka import KafkaAdminClient
+DESCRIBE_USERS, ALTER_USERS = (50, 0, 0), (51, 0, 0)
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})
@@ -40,14 +48,15 @@ def add(name: str, *, cluster: Cluster, mechanism: str | None, iterations: int) 
     if not name or not name.isprintable():
         raise Usage(f"{name!r} is no name for a user: use printable characters")
     password = _password()
-    with cluster.admin() as admin:
-        from kafka.admin import UserScramCredentialDeletion, UserScramCredentialUpsertion
-
-        before = _users(admin).get(name, {})
+    with connect(cluster, CHANGE_MS) as link:
+        before = _users(link).get(name, {})
         wanted = [mechanism] if mechanism else list(scram.BY_NAME)
-        changes = [UserScramCredentialUpsertion(name, one, password, iterations) for one in wanted]
-        changes += [UserScramCredentialDeletion(name, one) for one in before if one not in wanted]  # the old password
-        _change(admin, cluster, changes)
+        for one in wanted:
+            number, digest = scram.BY_NAME[one]
+            salt = secrets.token_bytes(32)
+            salted = hashlib.pbkdf2_hmac(digest, password, salt, iterations)
+            _change(link, name, upsertions=[ScramCredentialUpsertion(name, number, iterations, salt, salted)])
+        _remove(link, name, [one for one in before if one not in wanted])  # the old password
     printing.line(f"changed the password of user {name}" if before else f"added user {name}")
 
 
@@ -56,8 +65,8 @@ def add(name: str, *, cluster: Cluster, mechanism: str | None, iterations: int) 
 @cluster_options
 def list_users(*, cluster: Cluster, as_json: bool) -> None:
     """List the users with their mechanisms."""
-    with cluster.admin() as admin:
-        users = sorted(_users(admin).items())
+    with connect(cluster, CHANGE_MS) as link:
+        users = sorted(_users(link).items())
     if as_json:
         printing.show_json([{"name": name, "iterations": found} for name, found in users])
     else:
@@ -69,13 +78,11 @@ def list_users(*, cluster: Cluster, as_json: bool) -> None:
 @cluster_options
 def delete(name: str, *, cluster: Cluster) -> None:
     """Delete the user NAME. Its open connections last until their logins expire."""
-    with cluster.admin() as admin:
-        from kafka.admin import UserScramCredentialDeletion
-
-        mechanisms = _users(admin).get(name)
+    with connect(cluster, CHANGE_MS) as link:
+        mechanisms = _users(link).get(name)
         if not mechanisms:
             raise Failed(f"user {name} does not exist on {cluster}")
-        _change(admin, cluster, [UserScramCredentialDeletion(name, one) for one in mechanisms])
+        _remove(link, name, list(mechanisms))
     printing.line(f"deleted user {name}")
 
 
@@ -89,31 +96,28 @@ def _password() -> bytes:
     return password
 
 
-def _users(admin: KafkaAdminClient) -> dict[str, dict[str, int]]:
+def _users(link: Link) -> dict[str, dict[str, int]]:
     """Return the iterations of each mechanism of each user."""
+    answer = link.ask(
+        FIRST, DESCRIBE_USERS, DescribeUserScramCredentialsRequest([])
+    )  # Kafka does not answer a refused None
+    link.cluster.check("the list of users", answer)
+    names = {mechanism.number: name for name, mechanism in scram.BY_NAME.items()}
     return {
-        name: {one["mechanism"].name.replace("_", "-"): one["iterations"] for one in found["credential_infos"]}
-        for name, found in admin.describe_user_scram_credentials([]).items()  # Kafka does not answer a refused None
+        found.user: {names[one.mechanism]: one.iterations for one in found.credential_infos if one.mechanism in names}
+        for found in answer.results
     }
 
 
-def _change(admin: KafkaAdminClient, cluster: Cluster, changes: list[Any]) -> None:
-    """Send one request for each change, because Kafka refuses two changes of a user in one request.
+def _remove(link: Link, name: str, mechanisms: list[str]) -> None:
+    for one in mechanisms:
+        _change(link, name, deletions=[ScramCredentialDeletion(name, scram.BY_NAME[one].number)])
 
-    The public method of kafka-python reports success for an error without a message, so this function reads the error codes.
+
+def _change(link: Link, name: str, **change: Any) -> None:
+    """Send one change, because Kafka refuses two changes of a user in one request.
+
+    All changes use the first connection. After a change of the own password, a new one would be refused.
     """
-    from kafka.protocol.admin import AlterUserScramCredentialsRequest
-
-    manager = admin._manager  # noqa: SLF001  # see above
-    node_id = manager.least_loaded_node()  # after a change of the own password, a new connection would be refused
-
-    async def send(request: Any) -> Any:
-        return await manager.send(request, node_id=node_id)
-
-    for one in changes:
-        place = (one.user, int(one.mechanism))
-        upsertions = [(*place, one.iterations, one.salt, one.salted_password)] if hasattr(one, "salt") else []
-        request = AlterUserScramCredentialsRequest(deletions=[] if upsertions else [place], upsertions=upsertions)
-        for result in manager.run(send, request).results:
-            if result.error_code:
-                raise Failed(cluster.refusal(f"user {one.user}", result.error_code, result.error_message))
+    answer = link.ask(FIRST, ALTER_USERS, AlterUserScramCredentialsRequest(**change))
+    link.cluster.check(f"user {name}", *answer.results)

@@ -18,15 +18,16 @@ import attrs
 
 from tautolog.cli.positions import Position
 from tautolog.cli.reading import partitions
+from tautolog.cli.reading.fetching import FETCH
 from tautolog.cli.reading.link import Link
 from tautolog.cli.remote import Failed
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
-from tautolog.core.records.batch import OVERHEAD, Batch, parse
+from tautolog.core.records.batch import Batch
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Record, batch_records
+from tautolog.wire import fetched
 
-FETCH: Final = 1, 4, 12
 PAGE: Final = 50
 SECONDS: Final = 3.0
 AT_ONCE: Final = 200
@@ -51,7 +52,7 @@ class Query(NamedTuple):
 
 
 class Found(NamedTuple):
-    """A record, with the fields that kafka-python gives it. `size` is that of the whole value. `cut` says that a part is missing."""
+    """A record, with its place. `size` is that of the whole value. `cut` says that a part is missing."""
 
     topic: str
     partition: int
@@ -243,21 +244,10 @@ def _fetch(link: Link, leader: int, topic: str, wanted: list[FetchPartition]) ->
 
 
 def _batches(data: PartitionData) -> Iterator[tuple[Batch, bool]]:
-    """Yield each batch, and whether a consumer sees its records. Apache Kafka may send only a part of the last batch."""
-    buffer, at = data.records or b"", 0
-    starts = deque(sorted((one.first_offset, one.producer_id) for one in data.aborted_transactions or ()))
-    aborted = set()
-    while at + OVERHEAD + int.from_bytes(buffer[at + 8 : at + OVERHEAD], "big") <= len(buffer):
-        try:
-            batch = parse(buffer, at)
-        except RecordsError as error:
-            raise Failed(f"partition {data.partition_index} cannot be read: {error}") from None
-        at += batch.size
-        while starts and starts[0][0] <= batch.last_offset:
-            aborted.add(starts.popleft()[1])
-        if batch.is_control:
-            aborted.discard(batch.producer_id)
-        yield batch, not batch.is_control and not (batch.is_transactional and batch.producer_id in aborted)
+    try:
+        yield from fetched.batches(data)
+    except RecordsError as error:
+        raise Failed(f"partition {data.partition_index} cannot be read: {error}") from None
 
 
 def _found(topic: str, index: int, record: Record) -> Found:

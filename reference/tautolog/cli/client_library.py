@@ -1,0 +1,39 @@
+"""Loads kafka-python for the commands that use it.
+
+Tautolog accepts any version of it, because it is often installed beside an application that has chosen its own. The broker and the
+fixtures never import it. A command that needs it calls `require` first, so an old version gives one sentence and no traceback.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+import warnings
+from typing import Final
+
+from tautolog.cli.errors import Usage
+
+LOWEST: Final = "3.0.0"
+"""The first version that the commands work with."""
+
+
+def require() -> None:
+    """Import kafka-python without its log and its warnings, because a command prints each error itself. Raises `Usage`."""
+    logger = logging.getLogger("kafka")
+    logger.handlers, logger.propagate = [logging.NullHandler()], False
+    try:
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            import kafka
+    except ImportError:  # also version 2.0.2 on Python 3.12
+        found = "it cannot be imported"
+    else:
+        if _numbers(kafka.__version__) >= _numbers(LOWEST):
+            return
+        found = f"version {kafka.__version__} is installed"
+    advice = f"run pip install 'kafka-python>={LOWEST}', or install Tautolog in an environment of its own"
+    raise Usage(f"this command needs kafka-python {LOWEST} or newer, but {found}: {advice}")
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(number) for number in re.findall(r"\d+", version)]
