@@ -5,6 +5,7 @@ because a stored value often fails long after its request. `make test` runs the 
 """
 
 import itertools
+import re
 
 import pytest
 
@@ -21,6 +22,7 @@ from tautolog.core.messages import incremental_alter_configs as altering
 from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.core.records.record import batch_records
 from tautolog.sim.cluster import NODE_PORT, PORT
 
 APIS = [(handler, PORT) for handler in api.handlers().values()]
@@ -96,6 +98,38 @@ def test_conversation_with_extreme_values(name, seed):
             lab.vary(*lab.random.choice(requests), 1)
         lab.age()
         assert all(process.is_serving for process in lab.brokers)
+
+
+STORING = [
+    name for name, one in CONVERSATIONS.items() if re.search("groups|offsets|transactions|share", one.__module__)
+]
+
+
+@seeds(20)
+@pytest.mark.parametrize("name", STORING)
+def test_impossible_values_in_internal_topics(name, seed):
+    """The coordinators find their own records again, with extreme numbers at random places. Then the same clients come back."""
+    with Lab(f"{name} {seed}") as lab:
+        assert lab.ready()
+        lab.converse(name)
+        process = lab.brokers[0]
+        for (topic, _), partition in process.node.replicas.partitions.items():
+            if topic.startswith("__"):
+                stored = [
+                    (record.key, record.value)
+                    for batch, chunk in partition.log.batches(0)
+                    for record in batch_records(chunk, batch)
+                    if record.value and not batch.is_control
+                ]
+                for key, value in lab.random.sample(stored, min(len(stored), 12)):
+                    changed = lab.random.choice([values.overwritten(lab.random, key), *[key] * 5])
+                    partition.append_internal([(changed, values.overwritten(lab.random, value))], process.instant())
+        process.kill()
+        process.start()
+        assert lab.ready()
+        lab.converse(name)
+        lab.age()
+        assert_serves(lab)
 
 
 def test_conversations_reach_their_end_without_extreme_values():

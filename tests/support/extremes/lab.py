@@ -100,6 +100,15 @@ class LabTalk(Talk):
             self.connections[who] = LabConnection(self.lab, self.address, who)
         return self.connections[who]
 
+    def topic(self, suffix="topic", partitions=1, **configs):
+        """A conversation may run twice on the same brokers."""
+        name = self.group(suffix)
+        node = self.lab.brokers[0].node
+        if node is None or name not in node.image.topics:
+            return super().topic(suffix, partitions, **configs)
+        self.ids[name] = node.image.topics[name].topic_id
+        return name
+
     def until(self, ask, good, tries=30):
         return super().until(ask, good, tries)
 

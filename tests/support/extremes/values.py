@@ -77,6 +77,15 @@ def odd_batch(random, honest=b""):
         return data
 
 
+def overwritten(random, data):
+    """Return these bytes with an extreme number at a random place. Mostly, it replaces a small number of the same size."""
+    size = random.choice((1, 2, 4, 4, 8, 8))
+    number = random.choice(numbers(f"int{8 * size}")).to_bytes(size, signed=True)
+    small = [at for at in range(len(data) - size + 1) if not data[at] and data[at + size - 1]]
+    at = random.choice(small if small and random.randrange(3) else range(len(data)))
+    return data[:at] + number + data[at + size :]
+
+
 def request_schema(body):
     return schema.load(NAMES[KEYS[type(body).__name__]]).request
 
