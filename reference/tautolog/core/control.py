@@ -1,0 +1,31 @@
+"""Names the traffic that keeps a cluster together: votes, fetches of the metadata log, and heartbeats.
+
+If such a message waits behind records, a slow disk or one large request looks like a dead node. So these messages have their own
+connections, and never wait for a sync of data.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tautolog.core.messages.fetch import FetchRequest
+from tautolog.core.node import Durable, Request
+
+VOTES: Final = "quorum"
+METADATA_FETCHES: Final = "quorum-fetch"
+HEARTBEATS: Final = "heartbeat"
+CHANNELS: Final = frozenset({VOTES, METADATA_FETCHES, HEARTBEATS})
+
+METADATA_TOPIC_ID: Final = bytes(15) + b"\x01"
+"""The metadata log's topic id, in every cluster."""
+
+_KEYS: Final = frozenset({18, 52, 53, 54, 59, 62, 63})
+"""ApiVersions, which opens each connection; Vote, BeginQuorumEpoch, EndQuorumEpoch, FetchSnapshot; registration and heartbeat."""
+
+
+def answer_after(request: Request) -> Durable:
+    """Return what must be durable before the answer that a handler has returned for another node."""
+    body = request.body
+    if type(body) is FetchRequest:
+        return Durable.NOTHING if body.topics and body.topics[0].topic_id == METADATA_TOPIC_ID else Durable.DATA
+    return Durable.NOTHING if request.key in _KEYS else Durable.DATA
