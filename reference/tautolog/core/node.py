@@ -44,7 +44,7 @@ class Durable(IntEnum):
     """The data that must be durable before an effect is carried out.
 
     `DATA`: all writes before the effect was created, but only with `--fsync always`.
-    `METADATA`: all writes to `METADATA_FOLDER` before the effect was created, with any `--fsync`.
+    `METADATA`: all writes to `METADATA_FOLDER` before the effect was created, with any `--fsync`. It never waits for other files.
     """
 
     NOTHING = 0
@@ -172,6 +172,9 @@ class Call:
 
     With `client`, this node forwards the request of a client (Kafka's Envelope). The other node then sees that
     client as the sender.
+
+    The call fails after `timeout_ms` in which no byte of it has left and no byte has arrived, so a large message succeeds on a slow
+    link. While an answer arrives in parts, the caller calls `durable(now, progress)` from time to time, unless `progress` is None.
     """
 
     number: int
@@ -183,6 +186,7 @@ class Call:
     timeout_ms: int
     after: Durable = Durable.DATA
     client: Peer | None = None
+    progress: Any = None
 
 
 class Answer:
@@ -201,12 +205,14 @@ class Answer:
 class FailureKind(Enum):
     """The reason why a call has no answer.
 
-    After `REFUSED`, `UNREACHABLE` and `UNSUPPORTED`, the other node did not execute the request.
+    After `REFUSED`, `UNREACHABLE`, `UNSUPPORTED` and `TOO_LARGE`, the other node did not execute the request. After the last two,
+    another attempt would fail, too.
     """
 
     REFUSED = "refused"
     UNREACHABLE = "unreachable"
     UNSUPPORTED = "unsupported"
+    TOO_LARGE = "too large"
     RESET = "reset"
     TIMED_OUT = "timed out"
 

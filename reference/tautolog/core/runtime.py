@@ -139,11 +139,12 @@ class Runtime:
         timeout_ms: int,
         after: Durable = Durable.DATA,
         client: Peer | None = None,
+        progress: Action | None = None,
     ) -> None:
         """Send a request to another node. `then` gets the outcome; see `tautolog.core.node.Call`."""
         self._last_call += 1
         self._calls[self._last_call] = then
-        self.outbox.append(Call(self._last_call, to, channel, key, versions, body, timeout_ms, after, client))
+        self.outbox.append(Call(self._last_call, to, channel, key, versions, body, timeout_ms, after, client, progress))
 
     # called by the server
 
