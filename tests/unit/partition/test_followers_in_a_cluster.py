@@ -118,7 +118,7 @@ def test_replica_can_be_deleted_while_its_log_restarts():
     log = replicas.get("orders", 0).log
     assert world.run(1000, lambda: log.start_offset == 5)
     assert world.run(1000, lambda: log.start_offset == 0)
-    world.processes[new].step(lambda _: replicas._delete("orders", 0))
+    world.processes[new].step(lambda _: replicas._delete(replicas._metadata.image.topics["orders"], 0))
     world.run(1000)
     assert world.processes[new].disk.list(log.folder) == []
 

@@ -86,15 +86,15 @@ class TestDeletion:
     def test_files_are_deleted_in_small_steps(self):
         broker = SmallBroker()
         broker.controller.add("orders", segment_bytes=len(batch()))
-        for _ in range(30):
+        for _ in range(400):
             broker.produce("orders", batch())
         broker.controller.drop("orders")
         (folder,) = broker.storage.list("")
         left = []
         while broker.storage.list(""):
             left.append(len(broker.storage.list(folder.rstrip("/"))))
-            broker.wait(10)
-        assert left == [30, 22, 14, 6]
+            broker.wait(1)
+        assert sorted(set(left)) == [102, 252, 400]
 
     def test_deletion_continues_after_a_restart(self):
         broker = SmallBroker()

@@ -26,6 +26,7 @@ from tautolog.core.messages.produce import (
     PartitionProduceResponse,
     ProduceRequest,
     ProduceResponse,
+    TopicProduceData,
     TopicProduceResponse,
 )
 from tautolog.core.metadata.names import INTERNAL
@@ -81,17 +82,11 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
     topics = []
     refused = False
     for topic in body.topic_data:
-        name, unknown = topic.name, ErrorCode.NONE
-        if request.version >= _IDS_SINCE:
-            known = broker.image.by_id.get(topic.topic_id)
-            if known is None:
-                unknown = ErrorCode.UNKNOWN_TOPIC_ID
-            else:
-                name = known.name
+        name, unknown = (topic.name, ErrorCode.NONE) if request.version < _IDS_SINCE else _name_of(broker, topic)
         internal = name[:2] == "__" and name in INTERNAL
         answers: list[PartitionProduceResponse] = []
         for data in topic.partition_data:
-            partition = partitions.get((name, data.index))
+            partition = partitions.get((name, data.index)) or broker.replicas.open_now(name, data.index)
             if partition is None:
                 appended = Appended(whole or unknown or broker.replicas.missing(name, data.index))
             elif (wary or internal) and (error := whole or _refusal(request, body, data, internal=internal)):
@@ -111,7 +106,9 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
                     traffic = broker.traffic[partition.topic_id]
                     traffic.bytes_in += len(data.records or b"")
                     traffic.messages_in += appended.end_offset - appended.base_offset
-                if all_replicas and appended.end_offset > partition.high_watermark:
+                if (all_replicas and appended.end_offset > partition.high_watermark) or (
+                    partition.flushes is not None and body.acks and appended.end_offset > partition.flushed_offset
+                ):
                     uncommitted.append((partition, appended.end_offset, len(answers)))
             if appended.error:
                 refused = True
@@ -139,6 +136,12 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
     return None
 
 
+def _name_of(broker: Services, topic: TopicProduceData) -> tuple[str, ErrorCode]:
+    """Return the name of a topic that the request names by its id, or an error."""
+    known = broker.image.by_id.get(topic.topic_id)
+    return (topic.name, ErrorCode.UNKNOWN_TOPIC_ID) if known is None else (known.name, ErrorCode.NONE)
+
+
 def _throttle_ms(broker: Services, peer: Peer, request: Request, body: ProduceRequest) -> int:
     """Count the records for the quota of the client. Return how long it has to wait."""
     if not broker.image.quotas or peer.listener == CONTROLLERS:  # other brokers send dead letters
@@ -152,12 +155,12 @@ _Late: TypeAlias = tuple[Partition, int, PartitionProduceResponse]
 
 
 def _wait(broker: Services, request: Request, response: ProduceResponse, late: list[_Late]) -> None:
-    """Send the answer when the records of some partitions are committed."""
+    """Send the answer when the records of some partitions are committed, or with `acks=1` are synced as `flush.messages` demands."""
     body = request.body
     assert isinstance(body, ProduceRequest)
 
     def committed(partition: Partition, answer: PartitionProduceResponse, error: ErrorCode) -> None:
-        if not error and not partition.has_quorum():
+        if not error and body.acks == ALL and not partition.has_quorum():
             error = ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
         if error:
             _refuse(answer, error)
@@ -169,7 +172,8 @@ def _wait(broker: Services, request: Request, response: ProduceResponse, late: l
     parts = [answer for _, _, answer in late]
     pending = Pending(broker, request, response, parts, timeout_ms=body.timeout_ms, late=timed_out)
     for partition, end_offset, answer in late:
-        partition.when_committed(end_offset, partial(committed, partition, answer))
+        when = partition.when_committed if body.acks == ALL else partition.when_flushed
+        when(end_offset, partial(committed, partition, answer))
 
 
 def _refuse(answer: PartitionProduceResponse, error: ErrorCode) -> None:

@@ -20,6 +20,7 @@ class LogConfig(NamedTuple):
     cleanup_policy: tuple[str, ...] = ("delete",)
     segment_bytes: int = 1024 * 1024 * 1024
     segment_ms: int = 7 * _DAY_MS
+    segment_jitter_ms: int = 0
     segment_index_bytes: int = 10 * 1024 * 1024
     index_interval_bytes: int = 4096
     retention_ms: int = 7 * _DAY_MS
@@ -38,6 +39,8 @@ class LogConfig(NamedTuple):
     message_timestamp_before_max_ms: int = 2**63 - 1
     message_timestamp_after_max_ms: int = 60 * 60 * 1000
     min_insync_replicas: int = 1
+    flush_messages: int = 2**63 - 1
+    flush_ms: int = 2**63 - 1
     producer_id_expiration_ms: int = _DAY_MS
     """A setting of the broker. Each log removes its own idle producers."""
 

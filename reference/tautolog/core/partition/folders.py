@@ -3,7 +3,7 @@
 The name of a folder contains the topic id (`orders-0@FGhl8-1FQe2tXLCl1cf8Ww`). So after a crash, the folder of a deleted topic is
 not mistaken for that of a new topic with the same name.
 
-A deleted folder is renamed to a name that ends in `-delete`. Then its files are removed in small steps between requests. Any other
+A deleted folder is renamed to a name that ends in `-delete`. Then its files are removed. Both happen in slices. Any other
 folder without a partition is reported and not changed. Folders without an id come from earlier versions. The first start renames
 them. If the partition does not exist, the new name ends in `-stray`.
 """
@@ -12,21 +12,22 @@ from __future__ import annotations
 
 import re
 from base64 import urlsafe_b64encode
-from collections.abc import Mapping
+from collections import OrderedDict
+from collections.abc import Container, Mapping
 from typing import Final
 
 from tautolog.core.metadata.image import Image
 from tautolog.core.node import METADATA_FOLDER
 from tautolog.core.ports import StorageError
 from tautolog.core.runtime import Runtime
+from tautolog.core.slices import FILE, Job, Work
+from tautolog.core.steps import removal_cost
 
 DELETED: Final = "-delete"
 STRAY: Final = "-stray"
 _OLD_NAME: Final = re.compile(r".+-\d+")
 _LONGEST_NAME: Final = 255
 """The maximum length of a name in common file systems."""
-
-_FILES_AT_ONCE: Final = 8
 _PAUSE_MS: Final = 10
 
 
@@ -51,7 +52,9 @@ class Folders:
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self._deleted: list[str] = []
+        self._unwanted: OrderedDict[str, None] = OrderedDict()  # deleted, but not yet renamed
+        self._deleted: OrderedDict[str, None] = OrderedDict()
+        self._job: Job | None = None
 
     def start(self, owned: Mapping[str, str]) -> None:
         """Rename old folders, and continue the deletion of others. `owned` has this node's folders, by their names without an id.
@@ -59,7 +62,7 @@ class Folders:
         Raises `StorageError`. This waits for the disk after an update from an earlier version.
         """
         storage, report = self._runtime.storage, self._runtime.report
-        names = [name.removesuffix("/") for name in storage.list("") if name.endswith("/")]
+        names = dict.fromkeys(name.removesuffix("/") for name in storage.list("") if name.endswith("/"))
         known = {METADATA_FOLDER, *owned.values()}
         renamed = False
         for name in names.copy():
@@ -72,7 +75,7 @@ class Folders:
                 target = owned.get(name)
                 if target is None or target in names:
                     target = _free_name(name + STRAY, names)
-                    names.append(target)
+                    names[target] = None
                     report("warning", f"{name} belongs to no topic; it now is {target}")
                 storage.rename(name, target)
                 renamed = True
@@ -82,35 +85,63 @@ class Folders:
             storage.sync_all()  # before anything is written under the new names
 
     def delete(self, folder: str) -> None:
-        """Delete a folder. It is renamed at once, and its files are removed in small steps. Raises `StorageError`."""
+        """Delete a folder in slices. Call `make_room` before a log uses its name again."""
+        self._unwanted[folder] = None
+        if self._job is None or not self._job.running:
+            self._job = self._runtime.slices.start("the deletion of folders", self._rename_all())
+
+    def make_room(self, folder: str) -> None:
+        """Rename a deleted folder now if it still has its name. Raises `StorageError`."""
+        if folder not in self._unwanted:
+            return
         storage = self._runtime.storage
         if storage.list(folder):
             target = _free_name(folder + DELETED, self._deleted)
             storage.rename(folder, target)
             self._remove_later(target)
+        del self._unwanted[folder]
+
+    def close(self) -> None:
+        """Rename all deleted folders, because the next start removes only those with the new name."""
+        while self._unwanted:
+            self._rename_first()
+
+    def _rename_first(self) -> None:
+        folder = next(iter(self._unwanted))
+        try:
+            self.make_room(folder)
+        except StorageError as error:
+            del self._unwanted[folder]
+            self._runtime.report("warning", f"{folder} is deleted, but its files remain: {error}")
+
+    def _rename_all(self) -> Work:
+        while self._unwanted:
+            self._rename_first()
+            yield 3 * FILE
 
     def _remove_later(self, folder: str) -> None:
-        self._deleted.append(folder)
+        self._deleted[folder] = None
         if len(self._deleted) == 1:
-            self._runtime.after(_PAUSE_MS, self._remove_some)
+            self._runtime.after(_PAUSE_MS, self._start_removal)
 
-    def _remove_some(self) -> None:
-        """Remove a few files of the first deleted folder."""
-        storage, folder = self._runtime.storage, self._deleted[0]
-        try:
-            names = storage.list(folder)
-            for name in names[:_FILES_AT_ONCE]:
-                storage.remove(f"{folder}/{name}")
-        except StorageError as error:
-            self._runtime.report("warning", f"{folder} is deleted, but files remain until the next start: {error}")
-            names = []
-        if len(names) <= _FILES_AT_ONCE:
-            del self._deleted[0]
-        if self._deleted:
-            self._runtime.after(_PAUSE_MS, self._remove_some)
+    def _start_removal(self) -> None:
+        self._runtime.slices.start("the removal of deleted folders", self._remove_all())
+
+    def _remove_all(self) -> Work:
+        storage = self._runtime.storage
+        while self._deleted:
+            folder = next(iter(self._deleted))
+            yield FILE
+            try:
+                for name in storage.list(folder):
+                    yield removal_cost(storage.size(f"{folder}/{name}"))
+                    storage.remove(f"{folder}/{name}")
+            except StorageError as error:
+                self._runtime.report("warning", f"{folder} is deleted, but files remain until the next start: {error}")
+            del self._deleted[folder]
 
 
-def _free_name(name: str, taken: list[str]) -> str:
+def _free_name(name: str, taken: Container[str]) -> str:
     """Return the name, with a number after it if it already exists."""
     number = 1
     free = name

@@ -89,6 +89,10 @@ class FollowerSession:
         self.sent_watermarks.pop(partition, None)
         partition.sessions.pop(self.node_id, None)
 
+    def invalidate(self) -> None:
+        """Refuse the next fetch, so that the follower begins a new session and names all its partitions again."""
+        self.epoch = -1
+
 
 class Followers:
     """All followers of the partitions that this broker leads."""

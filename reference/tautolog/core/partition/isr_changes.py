@@ -58,6 +58,7 @@ class IsrChanges:
     def start(self) -> None:
         """Check regularly for slow followers, and propose to remove them (`request_isr_shrink` in the model)."""
         lag_ms = self._config.get_int("replica.lag.time.max.ms")
+        self._runtime.after(max(lag_ms // 2, 1), self.start)
         now_ms = self._runtime.now.monotonic_ms
         for partition in self._partitions.values():
             state = partition.in_sync
@@ -65,7 +66,13 @@ class IsrChanges:
                 lagging = list(state.lagging(partition.log.end_offset, now_ms, lag_ms))
                 if lagging:
                     self._propose(partition, [node for node in state.isr if node not in lagging])
-        self._runtime.after(max(lag_ms // 2, 1), self.start)
+
+    def reload(self) -> None:
+        """Send the open proposals again, because an exception may have lost their request."""
+        self._busy = False
+        for partition in self._partitions.values():
+            if partition.in_sync is not None and partition.in_sync.proposal is not None:
+                self._send_soon(partition)
 
     def caught_up(self, partition: Partition, node_id: int) -> None:
         """A follower has fetched. Propose it if it has caught up (`request_isr_expansion` in the model)."""

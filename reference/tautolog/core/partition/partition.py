@@ -20,19 +20,19 @@ from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.fetch import (
-    AbortedTransaction,
     EpochEndOffset,
     FetchPartition,
     PartitionData,
 )
 from tautolog.core.metadata import image
+from tautolog.core.partition import reads
+from tautolog.core.partition.flushes import Flushes
 from tautolog.core.partition.in_sync import InSync
-from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, Appended, failed
+from tautolog.core.partition.results import Appended, failed
 from tautolog.core.partition.validation import InvalidBatch, check_batch, only_batch, recompressed
 from tautolog.core.ports import Action, Instant, StorageError
 from tautolog.core.protections import Protection
 from tautolog.core.records.batch import (
-    HEADER_SIZE,
     LOG_APPEND_TIME,
     NO_PRODUCER_ID,
     assign,
@@ -71,6 +71,9 @@ class Follower(Protocol):
     def forget(self, partition: Partition) -> None:
         """The follower no longer copies this partition from this broker."""
 
+    def invalidate(self) -> None:
+        """Let the follower name all its partitions again."""
+
 
 Committed: TypeAlias = Callable[[ErrorCode], None]
 """Called once: with NONE when the offset is committed, or with the reason why this leader cannot commit it."""
@@ -90,14 +93,15 @@ class Partition:
 
     __slots__ = (
         "_awaited",
+        "_flushed",
         "_held",
-        "_report",
         "_stable",
         "_storage_failing",
         "_unannounced",
         "_uncommitted",
         "cutting",
         "deletions",
+        "flushes",
         "in_sync",
         "index",
         "isr",
@@ -107,6 +111,7 @@ class Partition:
         "node_id",
         "partition_epoch",
         "replicas",
+        "report",
         "sessions",
         "topic",
         "topic_id",
@@ -133,7 +138,7 @@ class Partition:
         self.replicas: list[int] = []
         self.isr: list[int] = []
         self.waiting: dict[WaitingConsumer, None] = {}
-        self._report = report
+        self.report = report
         self._storage_failing = False
         self._unannounced = 0
         self._stable = 0  # the last stable offset when the waiting fetches were informed
@@ -142,6 +147,9 @@ class Partition:
         """On a follower: the log is being truncated. No append is allowed until this is durable."""
         self._uncommitted: deque[tuple[int, int]] = deque()
         self._awaited: deque[tuple[int, Committed]] = deque()
+        self._flushed: deque[tuple[int, Committed]] = deque()
+        self.flushes: Flushes | None = None
+        """None unless the topic has set `flush.messages` or `flush.ms`."""
         self.in_sync: InSync | None = None
         self.sessions: dict[int, Follower] = {}
         self.deletions: list[Callable[[], bool]] = []
@@ -191,7 +199,7 @@ class Partition:
 
         Answer the requests that wait for a commit in the old one, and the waiting fetches.
         """
-        awaited, self._awaited = self._awaited, deque()
+        awaited, self._awaited, self._flushed = self._awaited + self._flushed, deque(), deque()
         self._uncommitted.clear()
         self.in_sync = None
         for session in list(self.sessions.values()):
@@ -250,11 +258,14 @@ class Partition:
 
     def advance_high_watermark(self) -> None:
         """Raise the high watermark to the offset that each in-sync replica has reached. It never decreases."""
-        if self.in_sync is None:
-            if self.leads:
-                self.high_watermark = self.log.end_offset
+        offset = self.log.end_offset if self.flushes is None else self.flushed_offset
+        if self.in_sync is not None:
+            offset = self.in_sync.committed(offset, self.log.config.min_insync_replicas)
+        elif not self.leads:
             return
-        offset = self.in_sync.committed(self.log.end_offset, self.log.config.min_insync_replicas)
+        elif self.flushes is None:
+            self.high_watermark = offset
+            return
         if offset <= self.high_watermark:
             return
         self.high_watermark = offset
@@ -283,6 +294,35 @@ class Partition:
             self._awaited.append((end_offset, then))
         else:  # a repeated batch waits for its first copy
             insort(self._awaited, (end_offset, then), key=lambda awaited: awaited[0])
+
+    # flush.messages
+
+    @property
+    def flushing(self) -> bool:
+        """Whether some records wait for the sync that `flush.messages` demands."""
+        return self.flushes is not None and bool(self.flushes.held)
+
+    @property
+    def flushed_offset(self) -> int:
+        """No record below it waits for a sync."""
+        held = None if self.flushes is None else self.flushes.held
+        return min(held[0], self.log.end_offset) if held else self.log.end_offset
+
+    def when_flushed(self, end_offset: int, then: Committed) -> None:
+        """Call `then` when no record below `end_offset` waits for a sync, or with an error if the leader changes first."""
+        if end_offset <= self.flushed_offset:
+            then(ErrorCode.NONE)
+        else:
+            self._flushed.append((end_offset, then))
+
+    def flushed(self) -> None:
+        """A sync has ended: answer those who waited for it."""
+        offset = self.flushed_offset
+        while self._flushed and self._flushed[0][0] <= offset:
+            self._flushed.popleft()[1](ErrorCode.NONE)
+        if self.leads:
+            self.advance_high_watermark()
+            self.announce()
 
     # followers
 
@@ -326,6 +366,8 @@ class Partition:
         if found[0].base_offset < self.log.end_offset:
             raise RecordsError(f"a batch at offset {found[0].base_offset} comes after {self.log.end_offset}")
         self.log.append(records, found, now)
+        if self.flushes is not None:
+            self.flushes.appended(found[0].base_offset, self.log.end_offset, self.log.config)
 
     def truncate(self, end_offset: int, then: Action) -> None:
         """On a follower: remove records that the leader does not have.
@@ -402,7 +444,7 @@ class Partition:
         except StorageError as error:
             self._storage_failed(error)
             return Appended(ErrorCode.KAFKA_STORAGE_ERROR)
-        self._appended(size)
+        self._appended(base_offset, size)
         return Appended(ErrorCode.NONE, base_offset, append_time, log.start_offset, end_offset=log.end_offset)
 
     def append_internal(self, records: Sequence[Pair], now: Instant, producer: tuple[int, int] | None = None) -> int:
@@ -427,7 +469,7 @@ class Partition:
         batch = parse(data)
         assign(data, batch, self.log.end_offset, self.leader_epoch)
         self.log.append(data, [batch], now)
-        self._appended(len(data))
+        self._appended(batch.base_offset, len(data))
         self.announce()
         return batch.base_offset
 
@@ -481,74 +523,7 @@ class Partition:
             elif stable > before:
                 fetch.complete()
 
-    def fetch(
-        self,
-        wanted: FetchPartition,
-        max_bytes: int,
-        *,
-        at_least_one: bool,
-        committed: bool,
-        replica_id: int = -1,
-        from_follower: bool = False,
-    ) -> PartitionData:
-        """Return the answer for one partition of a Fetch, with at most `max_bytes` of records.
-
-        With `at_least_one`, the first batch may be larger. `committed` means the isolation level read_committed. A
-        `replica_id` of 0 or more is a follower. With `from_follower`, a consumer may read here although another
-        broker is the leader (KIP-392).
-        """
-        log = self.log
-        offset = wanted.fetch_offset
-        if wanted.current_leader_epoch >= 0 and (error := self.check_epoch(wanted.current_leader_epoch)):
-            return failed(self.index, error)
-        if replica_id >= 0 and (replica_id == self.leader or replica_id not in self.replicas):
-            known = wanted.current_leader_epoch >= 0
-            return failed(self.index, ErrorCode.UNKNOWN_LEADER_EPOCH if known else ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        if not self.leads and not from_follower:
-            return failed(self.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        diverging = NO_DIVERGENCE
-        if wanted.last_fetched_epoch >= 0:
-            epoch, end = log.end_offset_for_epoch(wanted.last_fetched_epoch)
-            if end < 0 or offset < log.start_offset:
-                return failed(self.index, ErrorCode.OFFSET_OUT_OF_RANGE)
-            if epoch < wanted.last_fetched_epoch or end < offset:
-                diverging = EpochEndOffset(epoch, end)
-        if diverging is NO_DIVERGENCE and not log.start_offset <= offset <= log.end_offset:
-            return failed(self.index, ErrorCode.OFFSET_OUT_OF_RANGE)
-        high_watermark = self.high_watermark
-        stable = self.last_stable_offset
-        records: Buffer = b""
-        aborted: list[AbortedTransaction] | None = [] if committed else None
-        end = stable if committed else high_watermark
-        if offset < end and diverging is NO_DIVERGENCE and (at_least_one or max_bytes >= HEADER_SIZE):
-            try:
-                records = log.read(offset, max_bytes, end, at_least_one=at_least_one)
-            except StorageError as failure:
-                self._report("error", f"{self.topic}-{self.index} cannot be read at offset {offset}: {failure}")
-                return failed(self.index, ErrorCode.KAFKA_STORAGE_ERROR)
-            if aborted is not None and log.producers.aborted:
-                aborted = self._aborted(records)
-        return PartitionData(
-            self.index,
-            0,
-            high_watermark,
-            stable,
-            log.start_offset,
-            diverging,
-            NO_LEADER,
-            NO_SNAPSHOT,
-            aborted,
-            -1,
-            records,
-        )
-
-    def _aborted(self, records: Buffer) -> list[AbortedTransaction]:
-        """Return the aborted transactions in these records. The consumer skips their records."""
-        found = list(batches(records))
-        if not found:
-            return []
-        ended = self.log.producers.aborted_between(found[0].base_offset, found[-1].next_offset)
-        return [AbortedTransaction(aborted.producer_id, aborted.first_offset) for aborted in ended]
+    fetch = reads.fetch
 
     def check_epoch(self, current_leader_epoch: int) -> ErrorCode:
         """Compare the leader epoch of a client with the current one (KIP-320). -1 means that the client knows none."""
@@ -583,17 +558,19 @@ class Partition:
         start_offset = -1 if refusal.before_log else self.log.start_offset
         return Appended(refusal.code, -1, -1, start_offset, refusal.message, refusal.record_errors)
 
-    def _appended(self, size: int) -> None:
-        if self.in_sync is not None:
+    def _appended(self, base_offset: int, size: int) -> None:
+        if self.flushes is not None:
+            self.flushes.appended(base_offset, self.log.end_offset, self.log.config)
+        if self.in_sync is not None or self.flushes is not None:
             self._uncommitted.append((self.log.end_offset, size))
         elif self.waiting:
             self._unannounced += size
         self.advance_high_watermark()
         if self._storage_failing:
             self._storage_failing = False
-            self._report("info", f"{self.topic}-{self.index} accepts records again")
+            self.report("info", f"{self.topic}-{self.index} accepts records again")
 
     def _storage_failed(self, error: StorageError) -> None:
         if not self._storage_failing:
             self._storage_failing = True
-            self._report("error", f"{self.topic}-{self.index} accepts no records: {error}")
+            self.report("error", f"{self.topic}-{self.index} accepts no records: {error}")

@@ -1,33 +1,48 @@
 """All partitions on this broker. The committed metadata has the list of partitions, their leaders and their configs.
 
 This module opens and deletes their logs, applies each change of the metadata, and finds the partition for a request.
+
+A change opens logs for about 50 ms. If it has more, they are opened in slices, or when a producer needs them. A log that cannot be opened
+*sets its partition aside*: requests for it get NOT_LEADER_OR_FOLLOWER, and the other partitions go on. See also `maintenance`.
 """
 
 from __future__ import annotations
 
+from collections import OrderedDict
+from contextlib import suppress
 from functools import partial
-from typing import Final
+from itertools import accumulate
+from typing import Final, TypeAlias
 
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.errors import ErrorCode
+from tautolog.core.errors import ErrorCode, InvariantBroken
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
 from tautolog.core.log.work import RecoveryWork
 from tautolog.core.metadata.image import Topic
+from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import Durable
+from tautolog.core.partition.flushes import Flushes, wants_flushes
 from tautolog.core.partition.folders import Folders, folder_of, owned_folders
 from tautolog.core.partition.maintenance import Maintenance
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replication import Replication
-from tautolog.core.ports import StorageError
+from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.core.runtime import Runtime
+from tautolog.core.slices import BUDGET, ENTRY, FILE, RECORD, Job, Work
+from tautolog.core.timers import Action
 
 OPEN_AGAIN_MS: Final = 5000
+OPENING: Final = "opening"
+_AT_ONCE: Final = 3 * BUDGET
+"""The cost that one change of the metadata may spend on its partitions before the rest goes into slices."""
+
+Key: TypeAlias = tuple[str, int]
 
 
 class Replicas:
@@ -50,8 +65,20 @@ class Replicas:
         self._log_configs: dict[tuple[tuple[str, str], ...], LogConfig] = {}
         self._folders = Folders(runtime)
         self._work = RecoveryWork()
-        self.partitions: dict[tuple[str, int], Partition] = {}
+        self._unopened: OrderedDict[Key, None] = OrderedDict()
+        self._opener: Job | None = None
+        self._spent = 0  # on opening logs, in the current change of the metadata
+        self._retried: set[Key] = set()
+        self._led_to: dict[Key, tuple[int, int]] = {}  # leader epoch and end offset of a leader that has lost its log
+        self.partitions: dict[Key, Partition] = {}
+        self.set_aside: dict[Key, set[str]] = {}
+        """The partitions that are set aside, each with the work that has failed: `OPENING`, or a task of `maintenance`."""
         self.replication = Replication(runtime, channel, metadata, config, self.partitions, node_id=node_id)
+
+    @property
+    def opening(self) -> bool:
+        """Whether some logs still wait for their slice to be opened."""
+        return bool(self._unopened)
 
     def get(self, topic: str, index: int) -> Partition | None:
         """Return the partition, or None if it is not on this broker."""
@@ -59,7 +86,7 @@ class Replicas:
 
     def leader(self, topic: str, index: int, epoch: int = NO_EPOCH) -> Partition | ErrorCode:
         """Return the partition if this broker leads it in the client's epoch, or else the error for the client."""
-        partition = self.partitions.get((topic, index))
+        partition = self.partitions.get((topic, index)) or self.open_now(topic, index)
         if partition is None:
             return self.missing(topic, index)
         error = partition.check_epoch(epoch)
@@ -83,13 +110,16 @@ class Replicas:
         """Called after each change of the metadata."""
         if not self._started:
             self._start()
+        self._spent = 0
         for topic in changes.deleted:
             for index in range(len(topic.partitions)):
-                self._delete(topic.name, index)
+                self._delete(topic, index)
         for topic_id, index in changes.partitions:
             found = self._metadata.image.by_id.get(topic_id)
             if found is not None:
                 self._update(found, index)
+        if self._unopened and (self._opener is None or not self._opener.running):
+            self._opener = self._runtime.slices.start("the opening of logs", self._open_the_rest())
         self._configure(changes)
         for node_id in changes.brokers:
             self.replication.broker_changed(node_id)
@@ -108,29 +138,117 @@ class Replicas:
 
     def _update(self, topic: Topic, index: int) -> None:
         """Apply the new state of one partition."""
-        state = topic.partitions[index]
+        key, state = (topic.name, index), topic.partitions[index]
         if self._node_id not in state.replicas:
-            self._delete(topic.name, index)
-            return
-        partition = self.partitions.get((topic.name, index))
-        if partition is None:
-            try:
-                partition = self._open(topic, index)
-            except StorageError as error:
-                self._runtime.report("error", f"{topic.name}-{index} cannot be opened: {error}")
-                self._runtime.after(OPEN_AGAIN_MS, partial(self._metadata.repeat, topic.topic_id, index))
-                return
-            self.partitions[topic.name, index] = partition
-        partition.update(state, self._runtime.now, self._runtime.without)
-        self.replication.placed(partition)
+            self._delete(topic, index)
+        elif (partition := self.partitions.get(key)) is not None:
+            partition.update(state, self._runtime.now, self._runtime.without)
+            self.replication.placed(partition)
+        elif self._spent < _AT_ONCE or topic.name in INTERNAL:  # the coordinators look for theirs in this step
+            self._spent += self._open(topic, index)
+        else:
+            self._unopened[key] = None
 
-    def _open(self, topic: Topic, index: int) -> Partition:
-        runtime = self._runtime
+    # opening
+
+    def _open_the_rest(self) -> Work:
+        yield BUDGET  # this step has done enough
+        while self._unopened:
+            name, index = next(iter(self._unopened))
+            yield self._open(self._metadata.image.topics[name], index)
+
+    def open_now(self, topic: str, index: int) -> Partition | None:
+        """Open a log that waits for its slice, so that a client can use a topic as soon as it has created it."""
+        if (topic, index) in self._unopened:
+            self._open(self._metadata.image.topics[topic], index)
+        return self.partitions.get((topic, index))
+
+    def _open(self, topic: Topic, index: int) -> int:
+        """Open the log of a partition and begin to serve it. Return the cost."""
+        runtime, key, state = self._runtime, (topic.name, index), topic.partitions[index]
+        self._unopened.pop(key, None)
+        log = self._opened_log(topic, index)
+        if log is None:
+            return FILE
+        self._led_to.pop(key, None)
+        partition = Partition(topic.name, topic.topic_id, index, log, node_id=self._node_id, report=runtime.report)
+        self.partitions[key] = partition
+        if self.set_aside.pop(key, None) is not None:
+            runtime.report("info", f"{topic.name}-{index} is open again")
+        self._flush_as_configured(partition)
+        partition.update(state, runtime.now, runtime.without)
+        self.replication.placed(partition)
+        return FILE // 2 + (4 * FILE + RECORD * len(log.segments) + (log.unscanned >> 10) if log.segments else 0)
+
+    def _opened_log(self, topic: Topic, index: int) -> Log | None:
+        """Recover a log from its files. If that fails, set the partition aside and try again later."""
+        runtime, key = self._runtime, (topic.name, index)
         folder = folder_of(topic.name, topic.topic_id, index)
         when_durable = partial(runtime.when_durable, after=Durable.DATA)
         log = Log(runtime.storage, folder, self.log_config(topic), runtime.report, when_durable, self._work)
-        log.open(runtime.now)
-        return Partition(topic.name, topic.topic_id, index, log, node_id=self._node_id, report=runtime.report)
+        try:
+            self._folders.make_room(folder)
+            log.open(runtime.now)
+        except Exception as error:  # a failure stays in its partition
+            why = str(error)
+            if OPENING not in self.set_aside.get(key, ()) and not isinstance(error, StorageError):
+                runtime.contain(f"the opening of {topic.name}-{index}", error)
+            elif isinstance(error, (SyncFailed, InvariantBroken)):
+                raise
+        else:
+            epoch, end_offset = self._led_to.get(key, (NO_EPOCH, 0))
+            if log.end_offset >= end_offset or epoch != topic.partitions[index].leader_epoch:
+                return log
+            # The followers would not notice it if other records got the same offsets in the same epoch.
+            why = f"its log ends at offset {log.end_offset}, but this leader has written up to {end_offset}"
+        log.abandon()
+        if OPENING not in self.set_aside.get(key, ()):
+            self.set_aside[key] = {OPENING}
+            runtime.report("error", f"{topic.name}-{index} cannot be opened and is set aside: {why}")
+        if key not in self._retried:
+            self._retried.add(key)
+            runtime.after(OPEN_AGAIN_MS, partial(self._open_again, key))
+        return None
+
+    def _open_again(self, key: Key) -> None:
+        self._retried.discard(key)
+        if OPENING in self.set_aside.get(key, ()):
+            self._metadata.repeat(self._metadata.image.topics[key[0]].topic_id, key[1])
+
+    def reload(self, partition: Partition) -> None:
+        """Open the log of a partition again, because an exception may have left it half changed.
+
+        The partition keeps its followers and its waiting requests. If the log cannot be opened, the partition is set aside.
+        """
+        key, old = (partition.topic, partition.index), partition.log
+        topic = self._metadata.image.by_id.get(partition.topic_id)
+        if self.partitions.get(key) is not partition or topic is None:
+            return
+        if partition.leads and len(partition.replicas) > 1:
+            self._led_to[key] = partition.leader_epoch, old.end_offset
+        with suppress(StorageError):  # recovery removes what remains of a round of the cleaner
+            old.abandon()
+        log = self._opened_log(topic, partition.index)
+        if log is None:
+            for session in partition.sessions.values():
+                session.invalidate()
+            self._close(self.partitions.pop(key))
+            self._runtime.after(0, partial(self._metadata.repeat, partition.topic_id, partition.index))
+            return
+        self._led_to.pop(key, None)
+        log.high_watermark = max(log.high_watermark, min(old.high_watermark, log.end_offset))
+        partition.log = log
+        if partition.flushes is not None:
+            partition.flushes.appended(old.end_offset, log.end_offset, log.config)
+        if partition.leads:
+            if log.epochs.latest < partition.leader_epoch:
+                log.epochs.assign(partition.leader_epoch, log.end_offset)
+            partition.flushed()
+        else:  # the fetcher must name the new position
+            self.replication.removed(partition)
+            self.replication.placed(partition)
+
+    # configs
 
     def log_config(self, topic: Topic) -> LogConfig:
         """Return the current configs of a topic for its logs."""
@@ -147,35 +265,72 @@ class Replicas:
             changed = list(self._metadata.image.topics)
         else:
             changed = [name for kind, name in changes.configs if kind == Resource.TOPIC]
-        for name in changed:
-            topic = self._metadata.image.topics.get(name)
-            if topic is not None:
-                for partition in self.of_topic(name):
-                    partition.log.config = self.log_config(topic)
+        if changed:
+            work = self._configuring(changed)
+            if any(spent > _AT_ONCE for spent in accumulate(work)):
+                self._runtime.slices.start("a change of configs", work)
+
+    def _configuring(self, names: list[str]) -> Work:
+        for name in names:
+            yield RECORD
+            for partition in self.of_topic(name):
+                topic = self._metadata.image.by_id.get(partition.topic_id)
+                if topic is None or self.partitions.get((name, partition.index)) is not partition:
+                    continue
+                config = self.log_config(topic)
+                if config != partition.log.config:
+                    partition.log.config = config
+                    self.set_aside.pop((name, partition.index), None)  # the old value may have caused the failure
+                    self._flush_as_configured(partition)
                     if partition.leads:  # fewer replicas may be enough now
                         partition.advance_high_watermark()
                         partition.announce()
+                yield 5 * ENTRY
 
-    def _delete(self, topic: str, index: int) -> None:
+    def _flush_as_configured(self, partition: Partition) -> None:
+        log = partition.log
+        if wants_flushes(log.config):
+            if partition.flushes is None:  # an earlier process may not have synced what came after the recovery point
+                partition.flushes = Flushes(self._runtime, log.recovery_point, partition.flushed)
+            partition.flushes.appended(min(log.high_watermark, log.end_offset), log.end_offset, log.config)
+
+    # deleting and stopping
+
+    def _delete(self, topic: Topic, index: int) -> None:
         """Delete one partition and its files."""
-        partition = self.partitions.pop((topic, index), None)
-        if partition is None:
-            return
+        key = topic.name, index
+        partition = self.partitions.pop(key, None)
+        had_files = key in self._unopened or key in self.set_aside
+        for known in (self._unopened, self.set_aside, self._led_to):
+            known.pop(key, None)
+        if partition is not None:
+            self._close(partition)
+            with suppress(StorageError):  # the file of the cleaner is deleted with the folder
+                partition.log.abandon()
+            self._folders.delete(partition.log.folder)
+        elif had_files:
+            self._folders.delete(folder_of(topic.name, topic.topic_id, index))
+
+    def _close(self, partition: Partition) -> None:
         partition.close()
         self.replication.removed(partition)
-        try:
-            partition.log.abandon()
-            self._folders.delete(partition.log.folder)
-        except StorageError as error:
-            self._runtime.report("warning", f"{topic}-{index} is deleted, but its files remain: {error}")
 
     def close(self) -> None:
         """Stop cleanly: write high watermarks, producer snapshots and the marks of a clean shutdown."""
-        for partition in self.partitions.values():
-            try:
-                partition.log.prepare_close()
-            except StorageError as error:
-                self._runtime.report("error", f"{partition.log.folder} was not closed cleanly: {error}")
+        self._folders.close()
+        prepared = [one.log for one in self.partitions.values() if self._closes(one.log, one.log.prepare_close)]
         self._runtime.storage.sync_all()
-        for partition in self.partitions.values():
-            partition.log.close()
+        for log in prepared:
+            self._closes(log, log.close)
+
+    def _closes(self, log: Log, action: Action) -> bool:
+        """Return whether a part of the stop of one log has succeeded. If not, the next start recovers this log."""
+        try:
+            action()
+        except StorageError as error:
+            self._runtime.report("error", f"{log.folder} was not closed cleanly: {error}")
+        except Exception as error:  # noqa: BLE001  # the other logs are still closed
+            self._runtime.contain(f"the last checkpoint of {log.folder}", error)
+        else:
+            return True
+        return False

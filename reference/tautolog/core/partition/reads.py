@@ -1,0 +1,80 @@
+"""Answers one partition of a consumer's fetch: checks the position, and reads the committed records after it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages._base import Buffer
+from tautolog.core.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition, PartitionData
+from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
+from tautolog.core.ports import StorageError
+from tautolog.core.records.batch import HEADER_SIZE, parse
+
+if TYPE_CHECKING:
+    from tautolog.core.partition.partition import Partition
+
+
+def fetch(
+    partition: Partition,
+    wanted: FetchPartition,
+    max_bytes: int,
+    *,
+    at_least_one: bool,
+    committed: bool,
+    replica_id: int = -1,
+    from_follower: bool = False,
+) -> PartitionData:
+    """Return the answer for one partition of a Fetch, with at most `max_bytes` of records.
+
+    With `at_least_one`, the first batch may be larger. `committed` means the isolation level read_committed. A
+    `replica_id` of 0 or more is a follower. With `from_follower`, a consumer may read here although another
+    broker is the leader (KIP-392).
+    """
+    log = partition.log
+    offset = wanted.fetch_offset
+    if wanted.current_leader_epoch >= 0 and (error := partition.check_epoch(wanted.current_leader_epoch)):
+        return failed(partition.index, error)
+    if replica_id >= 0 and (replica_id == partition.leader or replica_id not in partition.replicas):
+        known = wanted.current_leader_epoch >= 0
+        return failed(partition.index, ErrorCode.UNKNOWN_LEADER_EPOCH if known else ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    if not partition.leads and not from_follower:
+        return failed(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    diverging = NO_DIVERGENCE
+    if wanted.last_fetched_epoch >= 0:
+        epoch, end = log.end_offset_for_epoch(wanted.last_fetched_epoch)
+        if end < 0 or offset < log.start_offset:
+            return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
+        if epoch < wanted.last_fetched_epoch or end < offset:
+            diverging = EpochEndOffset(epoch, end)
+    if diverging is NO_DIVERGENCE and not log.start_offset <= offset <= log.end_offset:
+        return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
+    high_watermark = partition.high_watermark
+    stable = partition.last_stable_offset
+    records: Buffer = b""
+    aborted: list[AbortedTransaction] | None = [] if committed else None
+    end = stable if committed else high_watermark
+    if offset < end and diverging is NO_DIVERGENCE and (at_least_one or max_bytes >= HEADER_SIZE):
+        try:
+            records = log.read(offset, max_bytes, end, at_least_one=at_least_one)
+        except StorageError as failure:
+            partition.report(
+                "error", f"{partition.topic}-{partition.index} cannot be read at offset {offset}: {failure}"
+            )
+            return failed(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
+        if aborted is not None and records and log.producers.aborted:
+            ended = log.producers.aborted_between(parse(records).base_offset, log.read_end)
+            aborted = [AbortedTransaction(one.producer_id, one.first_offset) for one in ended]
+    return PartitionData(
+        partition.index,
+        0,
+        high_watermark,
+        stable,
+        log.start_offset,
+        diverging,
+        NO_LEADER,
+        NO_SNAPSHOT,
+        aborted,
+        -1,
+        records,
+    )

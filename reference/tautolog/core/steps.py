@@ -1,0 +1,49 @@
+"""Long work with a result. A caller that is a job of `slices` uses `yield from`; any other caller uses `finish`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from contextlib import closing
+from typing import TypeAlias, TypeVar
+
+from tautolog.core.slices import FILE, KIBIBYTE
+
+T = TypeVar("T")
+Steps: TypeAlias = Generator[int, None, T]
+"""Yields costs, as `slices.Work` does, and returns its result."""
+
+
+def finish(steps: Steps[T]) -> T:
+    """Do all the work now."""
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+
+
+def restarting(begin: Callable[[], Steps[T]], version: Callable[[], int]) -> Steps[T]:
+    """Do the work of `begin()`, and begin again whenever another step has changed `version()`.
+
+    So the work may keep positions in files while it pauses, although files are replaced or removed.
+    """
+    while True:
+        known = version()
+        with closing(begin()) as steps:
+            try:
+                while version() == known:
+                    yield next(steps)
+            except StopIteration as end:
+                result: T = end.value
+                return result
+
+
+def bytes_cost(size: int) -> int:
+    """The cost of reading, copying or decompressing `size` bytes."""
+    return size * KIBIBYTE >> 10
+
+
+def removal_cost(size: int) -> int:
+    """The cost of removing a file of `size` bytes. The file system frees each of its blocks."""
+    return FILE + (size >> 14)
