@@ -6,14 +6,15 @@ import json
 import logging
 from datetime import UTC, datetime
 
+from tautolog.text import log_entry
+
 
 class PlainLines(logging.Formatter):
     """Clients choose the names in many messages. A name must not be able to imitate a line, for example of the audit log."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """Indent all lines after the first one, and escape other control characters."""
-        lines = super().format(record).split("\n")
-        return "\n    ".join(line if line.isprintable() else repr(line)[1:-1] for line in lines)
+        """Escape control characters. Only a traceback keeps its lines, and they are indented."""
+        return log_entry(super().format(record))
 
 
 class JsonLines(logging.Formatter):
@@ -33,6 +34,22 @@ class JsonLines(logging.Formatter):
             "message": super().format(record),
         }
         return json.dumps(line | (record.args if isinstance(record.args, dict) else {}), default=str)
+
+
+def start_beside_application(level: str | None) -> None:
+    """Set up the log of a process that runs the code of an application.
+
+    The root logger gets no handler, because `logging.basicConfig` of the application would then do nothing. Python uses the handler
+    of last resort only while the application has set up none.
+    """
+    handler = logging.StreamHandler()
+    handler.setFormatter(PlainLines("%(asctime)s %(levelname)s %(message)s"))
+    if level != "info":  # the worker logs aiokafka's important errors itself
+        handler.addFilter(lambda record: record.name.partition(".")[0] != "aiokafka")
+    logging.lastResort = handler
+    if level is not None:
+        logging.getLogger().setLevel(level.upper())
+        logging.getLogger("tautolog").setLevel(level.upper())
 
 
 def start(level: str, log_format: str, node_id: int | None = None, audit_log: str | None = None) -> None:

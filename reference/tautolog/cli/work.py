@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import importlib
 import io
-import logging
 import signal
 import sys
 import traceback
@@ -14,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from tautolog.cli import client_config
+from tautolog.cli import client_config, logs, printing
 from tautolog.cli.errors import DONE, USAGE, Usage
 from tautolog.cli.remote import Failed, command_config_option
 
@@ -46,14 +45,18 @@ if TYPE_CHECKING:
 @click.option("--status", is_flag=True, help="Show the state of the group's workers, and run none.")
 @click.option("--supervisor", type=int, hidden=True, help="The socket of the process that started this one.")
 @click.option("--history", metavar="FILE", help="Write the events of the worker to FILE, for tautolog check.")
-@click.option("--log-level", type=click.Choice(["error", "warning", "info"]), default="warning", show_default=True)
+@click.option(
+    "--log-level",
+    type=click.Choice(["error", "warning", "info"]),
+    help="[default: the level that the application sets, or warning]",
+)
 @click.pass_context
 def work(
     context: click.Context,
     /,
     target: str,
     *,
-    log_level: str,
+    log_level: str | None,
     command_config: Path | None,
     status: bool,
     supervisor: int | None,
@@ -66,9 +69,7 @@ def work(
     """
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)  # in a pipe, Python would hold back what handlers print
-    logging.basicConfig(level=log_level.upper(), format="%(asctime)s %(levelname)s %(message)s")
-    if log_level != "info":
-        logging.getLogger("aiokafka").setLevel(logging.CRITICAL)  # the worker logs the important errors itself
+    logs.start_beside_application(log_level)
     worker = load(target)
     security, others = client_config.split(client_config.read(command_config))
     worker.bootstrap = others.pop("bootstrap.servers", worker.bootstrap)
@@ -85,7 +86,7 @@ def work(
         return
     if supervisor is not None:
         worker.scale, worker.metrics = 1, None  # the supervisor does both
-    given = {"--log-level": log_level, **{f"--{name}": value for name, value in settings.items() if value is not None}}
+    given = {f"--{name}": value for name, value in {"log-level": log_level, **settings}.items() if value is not None}
     options = [text for name, value in given.items() if name not in {"--scale", "--metrics"} for text in (name, value)]
     if command_config is not None:
         options += ["--command-config", str(command_config)]
@@ -99,11 +100,11 @@ async def run(worker: Worker, supervisor: int | None, command: list[str]) -> int
 
     try:
         if limits(worker.scale) != (1, 1):
-            return DONE if await supervise(worker, command, click.echo) else USAGE
+            return DONE if await supervise(worker, command, printing.line) else USAGE
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, worker.stop)
-        await worker.run(click.echo if supervisor is None else await follow_supervisor(supervisor, worker))
+        await worker.run(printing.line if supervisor is None else await follow_supervisor(supervisor, worker))
     except UsageError as error:
         raise Usage(str(error)) from error
     except WorkerError as error:

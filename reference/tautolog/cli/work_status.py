@@ -6,8 +6,6 @@ import asyncio
 import sys
 from typing import TYPE_CHECKING
 
-import click
-
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import Failed
@@ -34,11 +32,11 @@ async def show(worker: Worker) -> None:
                 reports = await store.workers()
                 printing.show(COLUMNS, rows(reports))
                 if not reports:
-                    click.echo(f"tautolog: no worker of {worker.group} sends reports to this store", err=True)
+                    printing.problem(f"no worker of {worker.group} sends reports to this store")
                 return
             from rich.live import Live
 
-            with Live(auto_refresh=False) as live:
+            with Live(console=printing.console(), auto_refresh=False) as live:
                 while True:
                     live.update(table(worker.group, await store.workers()), refresh=True)
                     await asyncio.sleep(REFRESH_SECONDS)

@@ -10,36 +10,32 @@ import asyncio
 import contextlib
 import logging
 import uuid
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from concurrent.futures import Executor
-from typing import Any
 
 from aiokafka import ConsumerRebalanceListener, TopicPartition
-from aiokafka.errors import (
-    GroupAuthorizationFailedError,
-    InconsistentGroupProtocolError,
-    InvalidGroupIdError,
-    InvalidSessionTimeoutError,
-    KafkaError,
-    TopicAuthorizationFailedError,
-    UnsupportedCodecError,
-)
+from aiokafka.errors import InconsistentGroupProtocolError, InvalidGroupIdError, InvalidSessionTimeoutError, KafkaError
 
-from tautolog.worker import kafka
+from tautolog.worker import kafka, settings
 from tautolog.worker.assigned import Assigned
+from tautolog.worker.cluster import Cluster
 from tautolog.worker.counters import Counters
 from tautolog.worker.dead_letters import DeadLetters
 from tautolog.worker.errors import WorkerError
+from tautolog.worker.fetching import Fetcher, Reactions
 from tautolog.worker.history import History
 from tautolog.worker.ids import Ids
 from tautolog.worker.leases import RENEW_SECONDS, Leases
 from tautolog.worker.opening import Opener
 from tautolog.worker.processing import Processor
+from tautolog.worker.reading import Reader
+from tautolog.worker.refusals import DENIED, describe
 from tautolog.worker.runners import Runners
 from tautolog.worker.saving import Saver
 from tautolog.worker.status import REPORT_SECONDS, Reporter, name_of
 from tautolog.worker.store import Store
 from tautolog.worker.store.retrying import RetryingStore
+from tautolog.worker.topics import Topics
 from tautolog.worker.transactions import Transactions
 from tautolog.worker.watchdog import Watchdog
 from tautolog.worker.worker import Worker
@@ -47,10 +43,6 @@ from tautolog.worker.worker import Worker
 log = logging.getLogger("tautolog.worker")
 
 SAVE_SECONDS = 0.2
-FETCH_MS, SHORT_FETCH_MS = 1000, 20
-"""The time to wait for messages. The short time is used while a partition has too many unfinished messages."""
-MAX_RECORDS = 10_000
-"""The maximum number of messages that become jobs at once. One fetch may return 100,000, and would delay heartbeats."""
 RETRY_SECONDS = 0.5
 SILENCE_SECONDS = 60.0
 """The worker leaves the group if no broker answers its fetches of a partition for this time."""
@@ -58,14 +50,7 @@ LOST_SECONDS = 10.0
 """The worker joins the group again if it still has a partition this long after it lost the lease."""
 NO_PARTITION = TopicPartition("", 0)
 
-FATAL = (
-    GroupAuthorizationFailedError,
-    InconsistentGroupProtocolError,
-    InvalidGroupIdError,
-    InvalidSessionTimeoutError,
-    TopicAuthorizationFailedError,
-    UnsupportedCodecError,
-)
+FATAL = (*DENIED, InconsistentGroupProtocolError, InvalidGroupIdError, InvalidSessionTimeoutError)
 """Errors for which a retry does not help."""
 
 
@@ -90,14 +75,19 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._store = store
         self._history = history
         self._name = name_of()
-        self._consumer = kafka.consumer(worker, self._name)
+        self._cluster = Cluster(worker.bootstrap, settings.of(worker, self._name), worker.subscriptions)
+        self._consumer = kafka.consumer(worker, self._cluster.settings)
+        self._topics = Topics(worker.subscriptions, self._cluster, self._consumer, self)
         self._producer = kafka.producer(worker.bootstrap, worker.kafka)
         self._admin = kafka.Admin(worker.bootstrap, worker.kafka)
-        retrying = RetryingStore(store)
+        retrying = self._retrying = RetryingStore(store)
         owner = f"{self._name}-{uuid.uuid4().hex[:8]}"  # a restarted worker is another owner of leases
         self._leases = Leases(retrying, owner) if worker.guarantee in {"lease", "inbox"} else None
         self._transactions = Transactions(worker, retrying, self._fail) if worker.guarantee == "transactional" else None
-        self._opener = Opener(worker, self._admin, self._consumer, retrying, self._leases, self._transactions)
+        self._opener = Opener(
+            worker, self._cluster, self._admin, self._consumer, retrying, self._leases, self._transactions
+        )
+        self._fetcher = Fetcher(self._cluster, counters, Reactions(self.leave, self._truncated, self._opener.refresh))
         self._saver = Saver(retrying, self._consumer, self._transactions, history, self._lose)
         self._runners = Runners(worker.concurrency, retrying.available)
         self._processor = Processor(
@@ -114,7 +104,10 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._reporter = Reporter(store, self._name, counters, self._runners)
         self._partitions: dict[TopicPartition, Assigned] = {}
         self._tasks: asyncio.TaskGroup
-        self._reading: asyncio.Task[None] | None = None
+        self._assigned: list[TopicPartition] = []
+        self._reader = Reader(worker, self._cluster, self._fetcher, self._runners.put)
+        self._reading: list[asyncio.Task[None]] = []
+        self._outdated = asyncio.Event()
         self._lock = asyncio.Lock()
         self._stopping = stopping
         self._leaving = asyncio.Event()
@@ -138,10 +131,12 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                         self._renew_leases(),
                         self._watch_partitions(),
                         self._watch_group(),
+                        self._watch_topics(),
+                        self._open_again(),
                         self._watch_stopping(),
                     )
                 ]
-                self._consumer.subscribe(list(self._worker.subscriptions), listener=self)
+                self._topics.subscribe()
                 try:
                     await self._leaving.wait()
                 finally:
@@ -155,32 +150,52 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
 
     async def on_partitions_revoked(self, revoked: Collection[TopicPartition]) -> None:  # noqa: ARG002  # always all of them
         """End the work on all partitions before a rebalance. aiokafka sends heartbeats until this returns."""
+        self._assigned = []
         await self._release_partitions()
 
     def on_partitions_assigned(self, assigned: Collection[TopicPartition]) -> None:
         """Start reading. aiokafka sends no heartbeats until this returns, so it does not wait for the store."""
+        self._consumer.pause(*assigned)
+        for place in assigned:
+            self._consumer.seek(place, 0)  # without a position, the consumer would ask for one
         if self._leaving.is_set():
             return
         if self._history:
             self._history.note("assigned", [f"{place.topic}-{place.partition}" for place in sorted(assigned)])
-        self._reading = self._tasks.create_task(self._read(assigned))
-        self.joined.set()
+        self._assigned = sorted(assigned)
+        self._start_reading()
 
     async def _start(self, clients: contextlib.AsyncExitStack) -> None:
-        for client, stop in (
+        clients.callback(self._cluster.close)
+        started = (
             (self._admin, self._admin.close),
             (self._producer, self._producer.stop),
             (self._consumer, self._consumer.stop),
-        ):
+        )
+        for _, stop in started:
             clients.push_async_callback(kafka.close, stop)
-            await client.start()
+        try:
+            await self._cluster.refresh()  # first, because aiokafka does not say why it cannot connect
+            await self._opener.note_partitions()
+            for client, _ in started:
+                await client.start()
+        except FATAL as error:
+            raise WorkerError(f"this worker cannot start: {describe(error)}") from error
+        except KafkaError as error:
+            raise CutOff(describe(error)) from error
+
+    def _start_reading(self) -> None:
+        self._outdated.clear()
+        self._reading = [self._tasks.create_task(self._open()), self._tasks.create_task(self._reader.run())]
 
     async def _release_partitions(self) -> None:
         """End the work on all partitions: wait for running handlers, save and commit."""
         async with self._lock:
+            for task in self._reading:
+                task.cancel()
             if self._reading:
-                self._reading.cancel()
-                await asyncio.wait([self._reading])
+                await asyncio.wait(self._reading)
+            self._reader = Reader(self._worker, self._cluster, self._fetcher, self._runners.put)
             partitions = list(self._partitions.values())
             self._partitions.clear()
             late = await self._runners.drain(partitions, self._worker.stop_seconds)
@@ -216,43 +231,55 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         if partition in self._partitions.values():
             self.leave(CutOff(f"the store has lost the lease on {partition}"))
 
-    async def _read(self, assigned: Collection[TopicPartition]) -> None:
-        """Open the partitions, and create jobs for their messages until the partitions are revoked."""
-        loop = asyncio.get_running_loop()
-        waiting = set(assigned)
-        look_at = loop.time()
-        while assigned:
-            if waiting and loop.time() >= look_at:
-                opened = {partition.place: partition for partition in await self._opener.open(waiting)}
-                self._partitions |= opened
-                waiting -= opened.keys()
-                look_at = loop.time() + RETRY_SECONDS
-            with_room = [place for place, one in self._partitions.items() if one.has_room(self._worker.in_flight)]
-            if not with_room:
-                await asyncio.sleep(SHORT_FETCH_MS / 1000)
-                continue
-            wait_ms = FETCH_MS if len(with_room) == len(assigned) else SHORT_FETCH_MS
-            for place, records in (await self._fetch(with_room, wait_ms)).items():
-                for job in self._partitions[place].accept(records):
-                    self._runners.put(job)
-            await asyncio.sleep(0)  # `getmany` does not wait if messages are already fetched
+    async def _open(self) -> None:
+        """Open the assigned partitions, and give each to the reader."""
+        waiting = list(self._assigned)
+        while waiting:
+            if self._cluster.settings["auto_offset_reset"] != "latest":
+                self.joined.set()  # with "latest", a message is sure to be read only when its partition is open
+            try:
+                for opened in await self._opener.open(waiting):
+                    self._partitions[opened.partition.place] = opened.partition
+                    self._reader.add(*opened)
+            except FATAL as error:
+                self.leave(WorkerError(f"the partitions cannot be opened: {describe(error)}"))
+            except WorkerError as error:
+                self.leave(error)
+            except KafkaError as error:
+                self._cluster.report(error)
+            if waiting := [place for place in waiting if place not in self._partitions]:
+                await asyncio.sleep(RETRY_SECONDS)
+        self.joined.set()
 
-    async def _fetch(self, places: Sequence[TopicPartition], wait_ms: int) -> dict[TopicPartition, list[Any]]:
-        """Wait for records. A partition that cannot be read must not stop the others."""
-        found: dict[TopicPartition, list[Any]] = {}
+    def _truncated(self, partition: Assigned, offset: int) -> None:
+        self._opener.truncated[partition.log] = offset
+        partition.revoke()
+        self._outdated.set()
+
+    def _look_for_new_topics(self) -> None:
+        for place, source in self._reader.sources.items():
+            topic = self._cluster.topics.get(place.topic)
+            if topic is not None and topic.uuid != source.uuid:
+                self._cluster.warn(f"topic {place.topic} was deleted and created again: the worker reads the new one")
+                source.partition.revoke()
+                source.partition.lost = True  # its offsets must not be committed to the new topic
+                self._outdated.set()
+
+    async def _open_again(self) -> None:
+        """Open the partitions again when the offsets of one have lost their meaning. The group needs no rebalance for this."""
+        while True:
+            await self._outdated.wait()
+            self._outdated.clear()
+            if assigned := self._assigned:
+                await self._release_partitions()
+                if self._assigned is assigned and not self._leaving.is_set():
+                    self._start_reading()
+
+    async def _watch_topics(self) -> None:
         try:
-            found = await self._consumer.getmany(*places, timeout_ms=wait_ms, max_records=MAX_RECORDS)
-        except FATAL as error:
-            self.leave(WorkerError(f"messages cannot be read: {error}"))
-        except KafkaError as error:
-            log.warning("messages cannot be read, trying again: %s", error)
-            for place in places:  # aiokafka has dropped the fetched messages of the other partitions
-                self._consumer.seek(place, self._partitions[place].offsets.next)
-            await asyncio.sleep(RETRY_SECONDS)
-            for place in places:
-                with contextlib.suppress(KafkaError):
-                    found |= await self._consumer.getmany(place, timeout_ms=0, max_records=MAX_RECORDS)
-        return found
+            await self._topics.follow(self._look_for_new_topics)
+        except WorkerError as error:
+            self.leave(error)
 
     async def _watch_stopping(self) -> None:
         await self._stopping.wait()
@@ -265,7 +292,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             try:
                 await self._consumer.getmany(NO_PARTITION, timeout_ms=0)
             except FATAL as error:
-                self.leave(WorkerError(f"group {self._worker.group} refuses this worker: {error}"))
+                self.leave(WorkerError(f"group {self._worker.group} refuses this worker: {describe(error)}"))
             except KafkaError as error:
                 self.leave(CutOff(f"this worker is not in the group {self._worker.group}: {error}"))
 
@@ -286,19 +313,15 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         watchdog: Watchdog[TopicPartition] = Watchdog(SILENCE_SECONDS)
         while True:
             await asyncio.sleep(REPORT_SECONDS)
-            partitions = self._partitions.values()
-            answers = {
-                one.place: self._consumer.last_poll_timestamp(one.place)
-                for one in partitions
-                if one.has_room(self._worker.in_flight)
-            }
+            unopened = set(self._assigned) - self._partitions.keys() - self._opener.leased
+            stalled = sorted(unopened) if self._retrying.available.is_set() and not self._lock.locked() else []
+            answers = dict.fromkeys(stalled, -1) | self._reader.answers()
             if silent := watchdog.silent(asyncio.get_running_loop().time(), answers):
                 names = ", ".join(f"{place.topic}-{place.partition}" for place in silent)
                 self.leave(
                     CutOff(f"no broker answered for {names} for {SILENCE_SECONDS:g} s: this worker leaves the group")
                 )
-            ends = {one: self._consumer.highwater(one.place) for one in partitions}
-            known = {one: end for one, end in ends.items() if end is not None}
+            known = {one.partition: one.end for one in self._reader.sources.values() if one.end is not None}
             await self._reporter.report(
                 lag={str(one): max(0, end - one.offsets.committable) for one, end in known.items()},
                 ends={str(one): end for one, end in known.items()},

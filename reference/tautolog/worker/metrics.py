@@ -57,6 +57,7 @@ class Metrics(Collector):
             ("finished", "Messages whose handler succeeded."),
             ("retries", "Failed runs of a handler that were followed by another one."),
             ("dead_letters", "Messages that went to a dead-letter topic."),
+            ("deleted", "Offsets that Kafka deleted before the group had processed them."),
         ):
             counter = CounterMetricFamily(f"tautolog_worker_{name}", text, labels=names)
             for report in self._reports:

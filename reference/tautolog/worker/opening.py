@@ -1,23 +1,30 @@
 """Prepares an assigned partition before its first message is read.
 
 If the guarantee needs a lease, the worker takes it first. Then no other worker can finish messages, and this one loads the finished
-offsets from the store. Kafka's committed offset decides where it continues (`store/resume.py`).
+offsets from the store. Kafka's committed offset decides where it continues (`store/resume.py`). If there is none, the first
+position is committed before anything is read. Otherwise the next start would look for the end of the partition again.
+
+A commit names its topic, and not the topic's id. The commit of a worker that has stalled can so reach a new topic with the same
+name. So each commit has the id in its metadata, and one with another id counts as no offset.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Mapping
+from typing import NamedTuple
 
 from aiokafka import AIOKafkaConsumer, TopicPartition
-from aiokafka.errors import KafkaError
 from aiokafka.structs import OffsetAndMetadata
 
+from tautolog.core.messages._base import ZERO_UUID
 from tautolog.worker.assigned import Assigned
+from tautolog.worker.cluster import EARLIEST, LATEST, Cluster, Topic
+from tautolog.worker.errors import WorkerError
 from tautolog.worker.kafka import Admin
 from tautolog.worker.leases import Leases
-from tautolog.worker.store import Known, Partition
-from tautolog.worker.store.resume import MARK, start
+from tautolog.worker.store import Known, Partition, Progress
+from tautolog.worker.store.resume import MARK, Start, start
 from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.transactions import Transactions
 from tautolog.worker.worker import Worker
@@ -25,75 +32,174 @@ from tautolog.worker.worker import Worker
 log = logging.getLogger("tautolog.worker")
 
 
+class Opened(NamedTuple):
+    """A partition that can be read, the id of its topic, and its state in the store."""
+
+    partition: Assigned
+    uuid: bytes
+    known: Known
+
+
 class Opener:
-    """Opens partitions for one worker. `leases` and `transactions` are None if the guarantee does not need them."""
+    """Opens partitions for one worker. `leases` and `transactions` are None if the guarantee does not need them.
+
+    Attributes:
+        truncated: For partitions whose log has lost its end: the offset from which on their messages are other ones.
+        leased: The partitions whose lease another worker held at the last `open`.
+
+    """
 
     def __init__(
         self,
         worker: Worker,
+        cluster: Cluster,
         admin: Admin,
         consumer: AIOKafkaConsumer,
         store: RetryingStore,
         leases: Leases | None,
         transactions: Transactions | None,
     ) -> None:
+        self.truncated: dict[Partition, int] = {}
+        self.leased: set[TopicPartition] = set()
         self._worker = worker
+        self._cluster = cluster
         self._admin = admin
         self._consumer = consumer
         self._store = store
         self._leases = leases
         self._transactions = transactions
+        self._reset = cluster.settings["auto_offset_reset"]
 
-    async def open(self, places: Collection[TopicPartition]) -> list[Assigned]:
-        """Open the partitions whose leases are free, and return them. If Kafka does not answer, return none."""
-        try:
-            topics = await self._admin.topics({place.topic for place in places})
-            if self._transactions:
-                await self._transactions.open(places)
-            committed = await self._admin.committed(self._worker.group, places)
-        except KafkaError as error:
-            log.info("waiting for the committed offsets: %s", error)
-            return []
-        found = {Partition(topics[place.topic][0], place.partition): place for place in places if place.topic in topics}
+    async def refresh(self) -> None:
+        """Get metadata from the coordinator of the group."""
+        await self._cluster.refresh(await self._admin.find_coordinator(self._worker.group))
+
+    async def note_partitions(self) -> None:
+        """Record which partitions exist when the group first runs. Only their old messages are skipped with "latest".
+
+        All messages of a later partition, or of a later topic, were written for a group that was running. The store has the names
+        that were seen as partitions with one finished offset, and each topic with one finished offset for each of its partitions.
+        """
+        if self._reset != "latest":
+            return
+        cluster = self._cluster
+        names = {name: Partition(f"seen:{cluster.id}:{name}", 0) for name in (*cluster.topics, *cluster.missing)}
+        known = await self._store.load(list(names.values()))
+        progress = Progress()
+        for name, seen in names.items():
+            if not known[seen].finished:
+                progress.finished[seen] = [range(1)]
+                if topic := cluster.topics.get(name):
+                    progress.finished[self._first(name)] = [range(len(topic.leaders))]
+        if progress.finished:
+            await self._store.save(progress, {})
+
+    async def open(self, places: Collection[TopicPartition]) -> list[Opened]:
+        """Open the partitions whose leases are free and whose position is known, and return them. Raises `KafkaError`."""
+        await self.refresh()
+        topics = dict(self._cluster.topics)
+        places = [place for place in places if place.topic in topics]
+        if self._transactions:
+            await self._transactions.open(places)
+        committed = await self._admin.committed(self._worker.group, places)
+        logs = {place: Partition(topics[place.topic].id, place.partition) for place in places}
         held: dict[str, int] = {}
         if self._leases:
-            held = await self._leases.take(list(map(str, found)), force=self._worker.guarantee == "inbox")
-            found = {partition: place for partition, place in found.items() if str(partition) in held}
-        known = await self._store.load(list(found))
-        try:
-            return [
-                await self._resume(place, partition, committed.get(place), known[partition], held)
-                for partition, place in found.items()
-            ]
-        except KafkaError as error:
-            log.info("waiting to commit offsets that an operator has reset: %s", error)
-            return []
+            held = await self._leases.take(list(map(str, logs.values())), force=self._worker.guarantee == "inbox")
+            self.leased = {place for place in places if str(logs[place]) not in held}
+            logs = {place: one for place, one in logs.items() if place not in self.leased}
+        known = await self._store.load(list(logs.values()))
+        marks = {name: self._mark(topic) for name, topic in topics.items()}
+        outdated = {place for place, offset in committed.items() if _is_outdated(offset.metadata, marks[place.topic])}
+        committed = {place: offset for place, offset in committed.items() if place not in outdated}
+        offsets, changed = {}, set()
+        for place, one in logs.items():
+            begin = await self._resume(place, one, committed.get(place), known)
+            offsets[place] = begin.offset
+            if begin.forget or place not in committed:
+                changed.add(place)
+        offsets |= await self._first_offsets([place for place in logs if offsets[place] is None], outdated)
+        starts = {place: offset for place, offset in offsets.items() if offset is not None}
+        if commits := {one: OffsetAndMetadata(starts[one], marks[one.topic]) for one in starts if one in changed}:
+            await self._consumer.commit(commits)
+        opened = []
+        for place, offset in starts.items():
+            one, subscription = logs[place], self._worker.subscriptions[place.topic]
+            self.truncated.pop(one, None)
+            lease = {name: token for name, token in held.items() if name == str(one)}
+            partition = Assigned(place, one, subscription, offset, known[one], lease, marks[place.topic])
+            opened.append(Opened(partition, topics[place.topic].uuid, known[one]))
+        return opened
 
     async def _resume(
         self,
         place: TopicPartition,
         partition: Partition,
         committed: OffsetAndMetadata | None,
-        known: Known,
-        held: Mapping[str, int],
-    ) -> Assigned:
-        """Let the consumer read from the offset at which the group continues."""
-        subscription = self._worker.subscriptions[place.topic]
+        known: dict[Partition, Known],
+    ) -> Start:
+        """Decide where the group continues, and delete the state that does not apply there."""
         begin = start(
             f"{place.topic}-{place.partition}",
             committed.offset if committed else None,
-            committed.metadata if committed else None,
-            known,
+            MARK if committed and _is_of_worker(committed.metadata) else None,
+            known[partition],
             inbox=self._worker.guarantee == "inbox",
-            ids=subscription.id is not None,
+            ids=self._worker.subscriptions[place.topic].id is not None,
         )
         if begin.message:
             log.warning("%s", begin.message)
+        kept: list[range] = []
+        if (end := self.truncated.get(partition)) is not None:
+            if not begin.forget:
+                kept = [range(one.start, min(one.stop, end)) for one in known[partition].finished if one.start < end]
+            begin = Start(end if begin.offset is None else min(begin.offset, end), forget=True)
         if begin.forget:
             await self._store.forget(partition)
-            await self._consumer.commit({place: OffsetAndMetadata(begin.offset, MARK)})
-            known = Known()
-        if begin.offset is not None:
-            self._consumer.seek(place, begin.offset)
-        lease = {name: token for name, token in held.items() if name == str(partition)}
-        return Assigned(place, partition, subscription, begin.offset or 0, known, lease)
+            if kept:
+                await self._store.save(Progress(finished={partition: kept}), {})
+            known[partition] = Known(kept)
+        return begin
+
+    async def _first_offsets(
+        self, places: list[TopicPartition], outdated: Collection[TopicPartition]
+    ) -> Mapping[TopicPartition, int]:
+        """Where partitions begin for which neither Kafka nor the store has an offset."""
+        if not places:
+            return {}
+        if self._reset == "none":
+            names = ", ".join(f"{place.topic}-{place.partition}" for place in sorted(places))
+            raise WorkerError(
+                f"the group {self._worker.group} has no offset for {names}, and auto_offset_reset is 'none': "
+                "set one with tautolog group reset"
+            )
+        old = []
+        if self._reset == "latest":
+            await self.note_partitions()
+            places = [place for place in places if place.topic in self._cluster.topics]
+            firsts = {place: self._first(place.topic) for place in places if place not in outdated}
+            known = await self._store.load(list(dict.fromkeys(firsts.values())))
+            old = [place for place, first in firsts.items() if known[first].is_finished(place.partition)]
+        stable = self._cluster.settings["isolation_level"] == "read_committed"
+        ends = await self._cluster.offsets(old, LATEST, committed=stable)
+        return ends | await self._cluster.offsets([place for place in places if place not in old], EARLIEST)
+
+    def _first(self, name: str) -> Partition:
+        return Partition(f"first:{self._cluster.id}:{self._cluster.topics[name].id}", 0)
+
+    def _mark(self, topic: Topic) -> str:
+        return MARK if topic.uuid == ZERO_UUID else f"{MARK} {self._cluster.id} {topic.id}"
+
+
+def _is_of_worker(metadata: str | None) -> bool:
+    return (metadata or "").partition(" ")[0] == MARK
+
+
+def _is_outdated(metadata: str | None, mark: str) -> bool:
+    """Whether a commit was made for an earlier topic with this name. One that a mirror has copied from another cluster was not.
+
+    >>> [_is_outdated(one, "tautolog here new") for one in ("tautolog here old", "tautolog there old", "tautolog", "")]
+    [True, False, False, False]
+    """
+    theirs, ours = (metadata or "").rpartition(" "), mark.rpartition(" ")
+    return mark != MARK and theirs[0] == ours[0] and theirs[2] != ours[2]

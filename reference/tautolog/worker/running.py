@@ -10,14 +10,17 @@ import signal
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 
-from aiokafka.errors import InvalidReplicationFactorError, KafkaConnectionError, KafkaError
+from aiokafka.errors import InvalidReplicationFactorError, KafkaError
 
-from tautolog.worker import kafka
+from tautolog.core.errors import ErrorCode
+from tautolog.worker import kafka, settings, topics
+from tautolog.worker.cluster import Cluster
 from tautolog.worker.counters import Counters
 from tautolog.worker.errors import UsageError, WorkerError
 from tautolog.worker.history import History
 from tautolog.worker.membership import CutOff, Membership
 from tautolog.worker.metrics import serving
+from tautolog.worker.refusals import DENIED, RefusedError, describe, topic_error
 from tautolog.worker.status import name_of
 from tautolog.worker.store import Store, StoreError, StoreUnavailable, open_store, without_login
 from tautolog.worker.threads import HandlerThreads
@@ -39,6 +42,7 @@ REJOIN_SECONDS = 10.0
 async def run(worker: Worker, stopping: asyncio.Event, ready: Callable[[str], None]) -> None:
     """Process messages until `stopping` is set. `ready` gets one line when the group has assigned partitions to this worker."""
     check(worker)
+    settings.warn(worker)
     counters = Counters()
     async with contextlib.AsyncExitStack() as resources:
         store = await open_worker_store(worker)
@@ -50,13 +54,13 @@ async def run(worker: Worker, stopping: asyncio.Event, ready: Callable[[str], No
         if history:
             resources.callback(history.close)
         resources.enter_context(stopped_by_signals(stopping))
-        await connect(lambda: create_dead_letter_topics(worker), f"Kafka at {worker.bootstrap} is not available")
+        await connect(lambda: prepare_topics(worker), f"Kafka at {worker.bootstrap} is not available", stopping)
         while not stopping.is_set():
             membership = Membership(worker, store, threads, counters, history, stopping)
             announcing = asyncio.create_task(announce(worker, membership, ready))
             try:
                 await membership.run()
-            except (CutOff, KafkaConnectionError) as error:
+            except CutOff as error:
                 log.warning("%s; joining the group again in %g s", error, REJOIN_SECONDS)
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(stopping.wait(), REJOIN_SECONDS)
@@ -83,14 +87,14 @@ def check(worker: Worker) -> None:
     for address in worker.bootstrap.split(","):
         if not re.fullmatch(r"\S+:\d{1,5}", address.strip()):
             raise UsageError(f"bootstrap {address!r} is not HOST:PORT")
-    kafka.check_settings(worker.kafka)
+    settings.check(worker)
 
 
 async def announce(worker: Worker, membership: Membership, ready: Callable[[str], None]) -> None:
     """Describe this worker in one line after it has joined the group."""
     await membership.joined.wait()
-    topics, store = ", ".join(worker.subscriptions), without_login(worker.store)
-    ready(f"{worker.group} is ready: {topics} from {worker.bootstrap}; store {store}; {IN_WORDS[worker.guarantee]}")
+    names, store = ", ".join(worker.subscriptions), without_login(worker.store)
+    ready(f"{worker.group} is ready: {names} from {worker.bootstrap}; store {store}; {IN_WORDS[worker.guarantee]}")
 
 
 async def open_worker_store(worker: Worker) -> Store:
@@ -103,41 +107,60 @@ async def open_worker_store(worker: Worker) -> Store:
     return store
 
 
-async def create_dead_letter_topics(worker: Worker) -> None:
-    """Create missing dead-letter topics. Each has as many partitions as the topic of its messages."""
-    async with kafka.Admin(worker.bootstrap, worker.kafka) as admin:
-        letters = {one.dead_letter: one.topic for one in worker.subscriptions.values()}
-        found = await admin.topics([*worker.subscriptions, *letters])
-        for topic in worker.subscriptions.keys() - found.keys():
-            log.warning("topic %s does not exist: the worker waits for it", topic)
-        for name, topic in letters.items():
-            if name not in found:
-                try:
-                    await admin.create_topic(name, found[topic][1] if topic in found else 1)
-                except KafkaError as error:
-                    if error.retriable or isinstance(
-                        error, InvalidReplicationFactorError
-                    ):  # a broker may be restarting
-                        raise
-                    raise UsageError(f"the dead-letter topic {name} cannot be created: {error}") from error
+async def prepare_topics(worker: Worker) -> None:
+    """Check the topics, and create missing dead-letter topics. Each has as many partitions as the topic of its messages."""
+    letters = {one.dead_letter: one.topic for one in worker.subscriptions.values()}
+    admin = kafka.Admin(worker.bootstrap, worker.kafka)  # it checks the settings for TLS and SASL
+    cluster = Cluster(worker.bootstrap, settings.of(worker, name_of()), [*worker.subscriptions, *letters])
+    with contextlib.closing(cluster):
+        await cluster.refresh()
+    topics.check(cluster, worker.subscriptions)
+    for name, code in cluster.errors.items():
+        if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise UsageError(f"the dead-letter topic {name} cannot be used: {describe(topic_error(code, name))}")
+        if code != ErrorCode.INVALID_TOPIC_EXCEPTION:  # the attempt to create it gives the better text
+            raise topic_error(code, name)
+    if missing := {name: topic for name, topic in letters.items() if name not in cluster.topics}:
+        async with admin:
+            for name, topic in missing.items():
+                await create(admin, name, len(cluster.topics[topic].leaders) if topic in cluster.topics else 1)
+    for name in worker.subscriptions:
+        if name in cluster.missing:
+            log.warning("topic %s does not exist: the worker waits for it", name)
 
 
-async def connect(attempt: Callable[[], Awaitable[None]], failure: str) -> None:
-    """Repeat a call until it succeeds. After `CONNECT_SECONDS` raise `WorkerError` with this text and the last error."""
+async def create(admin: kafka.Admin, name: str, partitions: int) -> None:
+    """Create a dead-letter topic. Raises `KafkaError` if a later attempt may succeed."""
+    try:
+        await admin.create_topic(name, partitions)
+    except DENIED as error:
+        raise UsageError(
+            f"the dead-letter topic {name} cannot be created: permission denied ({error.message}): "
+            "create it, or allow the worker Create on it"
+        ) from error
+    except KafkaError as error:
+        if error.retriable or isinstance(error, InvalidReplicationFactorError):  # a broker may be restarting
+            raise
+        raise UsageError(f"the dead-letter topic {name} cannot be created: {error}") from error
+
+
+async def connect(attempt: Callable[[], Awaitable[None]], failure: str, stopping: asyncio.Event | None = None) -> None:
+    """Repeat a call until it succeeds, or the worker is stopped. After `CONNECT_SECONDS` raise `WorkerError` with this text."""
     last: Exception | None = None
     try:
         async with asyncio.timeout(CONNECT_SECONDS):
-            while True:
+            while stopping is None or not stopping.is_set():
                 try:
                     await attempt()
+                except RefusedError as error:
+                    raise WorkerError(str(error)) from error
                 except (KafkaError, StoreUnavailable) as error:
                     last = error
                     await asyncio.sleep(0.5)
                 else:
                     return
     except TimeoutError:
-        silent = last is None or isinstance(last, KafkaConnectionError)  # this error has no more to say
-        raise WorkerError(failure if silent else f"{failure}: {last}") from last
+        raise WorkerError(failure if last is None else f"{failure}: {last}") from last
 
 
 @contextlib.contextmanager

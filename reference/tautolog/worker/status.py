@@ -47,6 +47,7 @@ class Reporter:
             retries=self._counters.retries,
             dead_letters=self._counters.dead_letters,
             uptime=now - self._start,
+            deleted=self._counters.deleted,
         )
         self._last = now, finished, busy
         with contextlib.suppress(StoreError, TimeoutError):

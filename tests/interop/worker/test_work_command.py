@@ -25,7 +25,7 @@ def refused(tmp_path, monkeypatch):
     """Runs `tautolog work` with a new module, and returns its sentence."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "path", [*sys.path])
-    monkeypatch.setattr("logging.basicConfig", lambda **_: None)
+    monkeypatch.setattr("logging.lastResort", None)  # restored afterwards
 
     def call(name, *options, source=APP):
         module = f"app{next(numbers)}"

@@ -1,0 +1,278 @@
+"""The fetched batches of one partition, and their conversion into messages.
+
+Batches wait as they came, and become messages only when the worker has room for them. A few kilobytes may expand to millions of
+records, so a batch is read in parts.
+
+There are two kinds of bad batches. One with a wrong checksum was damaged after it was written. Another replica or a repair may bring
+it back, so the partition waits there. One with a right checksum that cannot be decoded was written that way, and waiting does not
+help. It becomes a dead letter.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections import deque
+from collections.abc import Iterable, Iterator
+from struct import Struct
+from struct import error as struct_error
+from typing import Any, NamedTuple
+
+from aiokafka import TopicPartition
+
+from tautolog.core.records.batch import (
+    COMPRESSION_MASK,
+    CONTROL,
+    HEADER,
+    HEADER_SIZE,
+    LOG_APPEND_TIME,
+    MAGIC,
+    TRANSACTIONAL,
+    parse,
+)
+from tautolog.core.records.batch import OVERHEAD as PREFIX_BYTES
+from tautolog.core.records.codecs import MOST_BYTES, plain
+from tautolog.core.records.crc32c import crc32c
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.records.record import read_span
+from tautolog.core.records.varint import read_varint
+from tautolog.worker.message import Message
+
+BATCH_BYTES, MESSAGE_BYTES, HEADER_BYTES = 300, 600, 160
+"""About the memory that Python needs for a waiting batch, for a message with its job, and for a header, without their content."""
+
+_START = Struct(">qiIb")  # all formats: offset, length, a checksum or the leader epoch, magic
+_CHECKED_FROM = 21
+_RECORDS_AT = HEADER_SIZE - _CHECKED_FROM
+_FIELDS = Struct(">hiqq14xi")  # from the attributes to the number of records
+_INT, _LONG = Struct(">i"), Struct(">q")
+
+
+class DamagedError(Exception):
+    """The bytes of a batch have changed since it was written."""
+
+
+class Batch(NamedTuple):
+    """The offsets from `first` to before `end`. `body` has the bytes under the checksum, or none if there is no message."""
+
+    first: int
+    end: int
+    body: bytes = b""
+    magic: int = MAGIC
+    offset: int = 0
+
+
+class Part(NamedTuple):
+    """Messages in order with their memory by offset. After them may follow a message that stands for a bad batch, with the reason."""
+
+    messages: list[Message]
+    sizes: dict[int, int]
+    unreadable: tuple[Message, str] | None = None
+
+
+class Backlog:
+    """The batches of one partition from offset `start` on. `log` is its name in ids. A batch may expand to `MOST_BYTES`.
+
+    Attributes:
+        position: The offset to fetch.
+        epoch: The leader epoch of the last fetched batch, or -1.
+        taken: All messages below this offset were taken.
+        fetched_bytes: The memory of the waiting batches.
+        open_bytes: The memory of the batch that is being read.
+
+    """
+
+    def __init__(self, place: TopicPartition, log: str, start: int) -> None:
+        self.position = self.taken = start
+        self.epoch = -1
+        self.fetched_bytes = self.open_bytes = 0
+        self._place = place
+        self._log = log
+        self._batches: deque[Batch] = deque()
+        self._open: tuple[Batch, Iterator[tuple[Message, int]]] | None = None
+
+    def __bool__(self) -> bool:
+        return self.taken < self.position
+
+    def add(self, records: memoryview, aborted: Iterable[Any]) -> None:
+        """Add the whole batches of an answer, except markers and `aborted` transactions. Raises `DamagedError`."""
+        beginning = sorted(((one.first_offset, one.producer_id) for one in aborted), reverse=True)
+        aborting: set[int] = set()
+        at, size = 0, len(records)
+        while size - at >= _START.size:
+            offset, length, checksum, magic = _START.unpack_from(records, at)
+            stop = at + PREFIX_BYTES + length
+            if not 0 <= magic <= MAGIC or stop - at < (HEADER_SIZE if magic == MAGIC else _START.size + 1):
+                raise DamagedError("its header is invalid")
+            if stop > size:
+                break  # the broker has cut the answer here
+            if magic == MAGIC:
+                _, _, epoch, _, checksum, attributes, delta, _, _, producer, *_ = HEADER.unpack_from(records, at)
+                body, end = bytes(records[at + _CHECKED_FROM : stop]), offset + delta + 1
+                right = crc32c(body) == checksum
+                while beginning and beginning[-1][0] < end:
+                    aborting.add(beginning.pop()[1])
+                if attributes & CONTROL:
+                    aborting.discard(producer)
+                if attributes & CONTROL or (attributes & TRANSACTIONAL and producer in aborting):
+                    body = b""
+            else:
+                body, end, epoch = bytes(records[at + _START.size - 1 : stop]), offset + 1, -1
+                right = zlib.crc32(body) == checksum
+            if not right:
+                raise DamagedError("its checksum is wrong")
+            if end > self.position:
+                self._append(Batch(self.position, end, body, magic, offset))
+                self.epoch = epoch
+            at = stop
+
+    def skip_to(self, offset: int) -> None:
+        """Continue at a later offset, after the waiting batches."""
+        self._append(Batch(self.position, offset))
+
+    def take(self, count: int, room: int, room_to_open: int) -> Part:
+        """Take up to `count` messages. The last one may pass `room` bytes. No batch is opened once `room_to_open` is used."""
+        messages: list[Message] = []
+        sizes: dict[int, int] = {}
+        used = 0
+        while self._open or (self._batches and (used < room_to_open or not self._batches[0].body)):
+            if self._open is None:
+                batch = self._batches.popleft()
+                self.fetched_bytes -= len(batch.body) + BATCH_BYTES
+                self._open = batch, self._read(batch)
+            batch, records = self._open
+            unreadable = None
+            try:
+                for message, size in records:
+                    messages.append(message)
+                    sizes[message.offset] = size
+                    used += size
+                    count -= 1
+                    if (used >= room or count <= 0) and message.offset + 1 < batch.end:
+                        self.taken = message.offset + 1
+                        return Part(messages, sizes)
+            except RecordsError as error:
+                unreadable = self._unreadable(batch, messages[-1].offset + 1 if messages else self.taken, error)
+            self._open, self.open_bytes, self.taken = None, 0, batch.end
+            if unreadable or used >= room or count <= 0:
+                return Part(messages, sizes, unreadable)
+        return Part(messages, sizes)
+
+    def _append(self, batch: Batch) -> None:
+        if not batch.body and self._batches and not self._batches[-1].body:
+            self._batches[-1] = Batch(self._batches[-1].first, batch.end)
+        else:
+            self._batches.append(batch)
+            self.fetched_bytes += len(batch.body) + BATCH_BYTES
+        self.position = batch.end
+
+    def _unreadable(self, batch: Batch, after: int, error: RecordsError) -> tuple[Message, str] | None:
+        first = max(after, batch.first, batch.offset if batch.magic == MAGIC else 0)
+        if first >= batch.end:
+            return None  # each offset of the batch had a message
+        topic, number = self._place
+        reason = f"the batch with the offsets {first} to {batch.end - 1} of {topic}-{number} cannot be read: {error}"
+        return Message(topic, number, first, None, None, (), -1, self._log), reason
+
+    def _read(self, batch: Batch) -> Iterator[tuple[Message, int]]:
+        if not batch.body:
+            return iter(())
+        self.open_bytes = len(batch.body)
+        return self._records(batch) if batch.magic == MAGIC else self._old_records(batch)
+
+    def _expand(self, compression: int, body: bytes) -> bytes:
+        buffer = HEADER.pack(0, HEADER_SIZE - PREFIX_BYTES + len(body), 0, MAGIC, 0, compression, *[0] * 7) + body
+        expanded = bytes(memoryview(plain(buffer, parse(buffer))[0])[HEADER_SIZE:])
+        self.open_bytes += len(expanded)
+        return expanded
+
+    def _records(self, batch: Batch) -> Iterator[tuple[Message, int]]:
+        (topic, number), log = self._place, self._log
+        first, end, data, _, base = batch
+        attributes, _, base_timestamp, append_time, count = _FIELDS.unpack_from(data)
+        at, appended, last = _RECORDS_AT, attributes & LOG_APPEND_TIME, base - 1
+        if attributes & COMPRESSION_MASK and count:
+            data, at = self._expand(attributes & COMPRESSION_MASK, data[at:]), 0
+        limit = len(data)
+        for _ in range(count):
+            start, at, later, delta, _, key, key_end, value, value_end, headers, headers_at = read_span(data, at, limit)
+            offset = base + delta
+            if not last < offset < end:
+                raise RecordsError(f"a record has the offset {offset}")
+            last = offset
+            if offset >= first:
+                yield (
+                    Message(
+                        topic,
+                        number,
+                        offset,
+                        data[key:key_end] if key_end >= 0 else None,
+                        data[value:value_end] if value_end >= 0 else None,
+                        self._headers(data, headers_at, headers, at) if headers else (),
+                        append_time if appended else base_timestamp + later,
+                        log,
+                    ),
+                    at - start + MESSAGE_BYTES + headers * HEADER_BYTES,
+                )
+        if at != limit:
+            raise RecordsError(f"{limit - at} bytes follow its last record")
+
+    def _headers(self, data: bytes, at: int, count: int, end: int) -> Any:
+        """A name that is not UTF-8 keeps its bytes as surrogates, like the name of a file in Python."""
+        if count * HEADER_BYTES > MOST_BYTES:
+            raise RecordsError(f"the {count} headers of a record need more than {MOST_BYTES} bytes")
+        headers = []
+        for _ in range(count):
+            name_bytes, name = read_varint(data, at)
+            if name_bytes < 0:
+                raise RecordsError("a header has no name")
+            value_bytes, value = read_varint(data, name + name_bytes)
+            at = value + max(0, value_bytes)
+            text = data[name : name + name_bytes].decode("utf-8", "surrogateescape")
+            headers.append((text, data[value:at] if value_bytes >= 0 else None))
+        if at != end:
+            raise RecordsError("the headers of a record do not fit its length")
+        return tuple(headers)
+
+    def _old_records(self, batch: Batch) -> Iterator[tuple[Message, int]]:
+        """Read the formats 0 and 1. Brokers still serve what was written in them before Kafka 0.11."""
+        attributes, timestamp, key, value = _old_fields(batch.body)
+        entries: Iterable[tuple[int, bytes]] = [(batch.offset, batch.body)]
+        shift = 0
+        if attributes & COMPRESSION_MASK:
+            inner = self._expand(attributes & COMPRESSION_MASK, value or b"")
+            entries = _old_entries(inner)
+            if batch.magic == 1:  # the inner offsets are relative, and the outer one is that of the last record
+                shift = batch.offset - max((offset for offset, _ in _old_entries(inner)), default=0)
+        last = batch.first - 1
+        for offset, body in entries:
+            _, own_timestamp, key, value = _old_fields(body)
+            if last < offset + shift < batch.end:
+                last, stamp = offset + shift, timestamp if attributes & LOG_APPEND_TIME else own_timestamp
+                yield Message(*self._place, last, key, value, (), stamp, self._log), len(body) + MESSAGE_BYTES
+
+
+def _old_entries(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """The offset of each record of an old format, and its bytes from the magic on."""
+    at = 0
+    while at < len(data):
+        offset, length, _, _ = _START.unpack_from(data, at) if len(data) - at >= _START.size else (0, -1, 0, 0)
+        if not 0 < length <= len(data) - at - PREFIX_BYTES:
+            raise RecordsError("a record runs past the end of its batch")
+        yield offset, data[at + _START.size - 1 : at + PREFIX_BYTES + length]
+        at += PREFIX_BYTES + length
+
+
+def _old_fields(body: bytes) -> tuple[int, int, bytes | None, bytes | None]:
+    """The attributes, timestamp, key and value of a record of an old format."""
+    try:
+        timestamp, at = (_LONG.unpack_from(body, 2)[0], 10) if body[0] else (-1, 2)
+        fields = []
+        for _ in range(2):
+            (length,) = _INT.unpack_from(body, at)
+            start, at = at + _INT.size, at + _INT.size + max(0, length)
+            fields.append(body[start:at] if length >= 0 else None)
+    except (struct_error, IndexError):
+        at = -1
+    if at != len(body):
+        raise RecordsError("the fields of a record do not fit its length")
+    return body[1], timestamp, fields[0], fields[1]

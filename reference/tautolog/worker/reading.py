@@ -1,0 +1,176 @@
+"""Reads the partitions of one assignment: decides what is fetched and what becomes a job, within the worker's memory.
+
+A quarter of `in_flight_bytes` is for fetched batches, and the rest for unfinished messages. They are separate, because batches that
+fill the memory could never become messages. In both, the partition that has waited longest comes first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable
+
+from aiokafka import TopicPartition
+
+from tautolog.worker.assigned import Assigned, Job
+from tautolog.worker.backlog import Backlog
+from tautolog.worker.cluster import LATEST, Cluster
+from tautolog.worker.fetching import Fetcher, Source
+from tautolog.worker.memory import Budget
+from tautolog.worker.store import Known
+from tautolog.worker.worker import Worker
+
+log = logging.getLogger("tautolog.worker")
+
+MAX_RECORDS = 10_000
+"""The maximum number of messages that become jobs at once. More would delay heartbeats."""
+FETCHES_AHEAD = 3
+"""A partition is not fetched while its backlog has this many full answers."""
+SHORT_FETCH_MS = 50
+"""The wait of a fetch that leaves out a partition of its broker. This partition cannot be fetched before the answer."""
+BUSY_SECONDS, IDLE_SECONDS = 0.02, 1.0
+"""The time until the next look at the partitions: while one waits for room or for a leader, and otherwise."""
+END_SECONDS = 1.0
+
+
+class Reader:
+    """Reads partitions, and calls `start` with each job that may run."""
+
+    def __init__(self, worker: Worker, cluster: Cluster, fetcher: Fetcher, start: Callable[[Job], None]) -> None:
+        self.sources: dict[TopicPartition, Source] = {}
+        self._worker = worker
+        self._cluster = cluster
+        self._fetcher = fetcher
+        self._start = start
+        self._to_fetch: dict[Source, None] = {}
+        self._to_take: dict[Source, None] = {}
+        self._busy: set[int] = set()
+        self._fetched_limit = max(1, worker.in_flight_bytes // 4)
+        self._messages_limit = max(1, worker.in_flight_bytes - self._fetched_limit)
+        self._changed = asyncio.Event()
+
+    def add(self, partition: Assigned, uuid: bytes, known: Known) -> None:
+        """Begin to read a partition of the topic with this id."""
+        backlog = Backlog(partition.place, str(partition.log), partition.offsets.next)
+        source = self.sources[partition.place] = Source(partition, uuid, known, backlog)
+        self._to_fetch[source] = self._to_take[source] = None
+        self._changed.set()
+
+    def answers(self) -> dict[TopicPartition, int]:
+        """The number of answers for each partition that waits for records."""
+        return {place: one.answers for place, one in self.sources.items() if one.wanted}
+
+    async def run(self) -> None:
+        """Read until this is cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._follow_ends())
+            while True:
+                self._changed.clear()
+                all_fetched = self._start_fetches(tasks)
+                if not await self._take_messages():
+                    idle = all_fetched and not any(source.backlog for source in self._to_take)
+                    with contextlib.suppress(TimeoutError):
+                        async with asyncio.timeout(IDLE_SECONDS if idle else BUSY_SECONDS):
+                            await self._changed.wait()
+
+    async def _take_messages(self) -> bool:
+        """Let each partition with room turn a part of its backlog into jobs. Return whether one did."""
+        if not any(source.backlog for source in self._to_take):
+            return False
+        budget = Budget(self._messages_limit, [_memory(source) for source in self._to_take])
+        count, progress = self._cluster.settings["max_poll_records"] or MAX_RECORDS, False
+        for source in list(self._to_take):
+            partition, backlog, before = source.partition, source.backlog, _memory(source)
+            if not backlog or not partition.has_room(self._worker.in_flight):
+                continue
+            room = room_to_open = budget.room(before)
+            if backlog.open_bytes:  # its memory is free only when it was read to its end
+                room = max(room, budget.reserved - (before - backlog.open_bytes))
+            if room <= 0:
+                continue
+            self._accept(source, min(count, MAX_RECORDS), room, room_to_open)
+            budget.grow(before, _memory(source))
+            self._to_take[source] = self._to_take.pop(source)
+            progress = True
+            await asyncio.sleep(0)
+        return progress
+
+    def _accept(self, source: Source, count: int, room: int, room_to_open: int) -> None:
+        partition = source.partition
+        messages, sizes, unreadable = source.backlog.take(count, room, room_to_open)
+        partition.offsets.weigh(sizes)
+        jobs = partition.accept_messages(messages) if messages else []
+        if unreadable:
+            log.error("%s; a dead letter stands for it", unreadable[1])
+            jobs += partition.accept_unreadable(*unreadable)
+        partition.offsets.skip_to(source.backlog.taken)
+        for job in jobs:
+            self._start(job)
+
+    def _start_fetches(self, tasks: asyncio.TaskGroup) -> bool:
+        """Send a fetch to each broker that has none. Return whether no partition is left out."""
+        settings, now = self._cluster.settings, asyncio.get_running_loop().time()
+        budget = Budget(self._fetched_limit, [source.backlog.fetched_bytes for source in self._to_fetch])
+        messages = Budget(self._messages_limit, [_memory(source) for source in self._to_take])
+        size = max(1, settings["max_partition_fetch_bytes"])
+        wanted: dict[int, dict[Source, int]] = {}
+        left_out = set()
+        for source in self._to_fetch:
+            if source.fetching or source.partition.revoked:
+                continue
+            node, fetched = self._node(source, now), source.backlog.fetched_bytes
+            # A partition whose messages do not finish would keep a large batch for long, and many of them all the memory.
+            moving = source.partition.has_room(self._worker.in_flight) and messages.room(_memory(source)) > 0
+            room = 0 if fetched >= FETCHES_AHEAD * size else budget.room(fetched) if moving else budget.shared
+            # Small fetches would mostly bring the beginning of a batch, so a partition with a backlog waits for more room.
+            source.wanted = room >= min(size, budget.reserved // 2 + 1) if fetched else room > 0
+            if source.wanted and node >= 0 and node not in self._busy and now >= source.not_before:
+                wanted.setdefault(node, {})[source] = min(size, room)
+            else:
+                left_out.add(node)
+        for node, sizes in wanted.items():
+            most_bytes = max(1, min(settings["fetch_max_bytes"], budget.free // (2 * len(wanted.keys() | self._busy))))
+            wait_ms = int(settings["fetch_max_wait_ms"])
+            self._busy.add(node)
+            for source in sizes:
+                source.fetching = True
+            tasks.create_task(
+                self._fetch(node, sizes, most_bytes, min(wait_ms, SHORT_FETCH_MS) if node in left_out else wait_ms)
+            )
+        return not left_out
+
+    def _node(self, source: Source, now: float) -> int:
+        """The broker that serves a partition, or -1."""
+        topic = self._cluster.topics.get(source.place.topic)
+        if topic is None or topic.uuid != source.uuid:
+            return -1
+        if now >= source.replica[1]:
+            source.replica = -1, 0.0
+        node = source.replica[0] if source.replica[0] >= 0 else self._cluster.leader(source.place).node
+        if node < 0:
+            self._cluster.stale.set()
+        return node
+
+    async def _fetch(self, node: int, sizes: dict[Source, int], most_bytes: int, wait_ms: int) -> None:
+        positions = [source.backlog.position for source in sizes]
+        await self._fetcher.fetch(node, sizes, most_bytes, wait_ms)
+        for source, position in zip(sizes, positions, strict=True):
+            source.fetching = False
+            if source.backlog.position != position:
+                self._to_fetch[source] = self._to_fetch.pop(source)
+        self._busy.discard(node)
+        self._changed.set()
+
+    async def _follow_ends(self) -> None:
+        """Ask for the ends of the partitions that are not fetched, so that their lag is true while it grows."""
+        while True:
+            await asyncio.sleep(END_SECONDS)
+            paused = [place for place, source in self.sources.items() if not source.fetching]
+            for place, end in (await self._cluster.offsets(paused, LATEST)).items():
+                self.sources[place].end = end
+
+
+def _memory(source: Source) -> int:
+    partition = source.partition
+    return partition.offsets.unfinished_bytes + partition.outbox_bytes + source.backlog.open_bytes

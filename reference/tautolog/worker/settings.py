@@ -1,0 +1,131 @@
+"""Checks `Worker(kafka=…)`: the settings of aiokafka's consumer, which also apply to the worker's own connections.
+
+A setting that would break a guarantee is refused. One that can have no effect gives a warning, because programs that pass it work.
+"""
+
+from __future__ import annotations
+
+import inspect
+import logging
+from collections.abc import Mapping
+from typing import Any
+
+from aiokafka import AIOKafkaConsumer
+
+from tautolog.worker.errors import UsageError
+from tautolog.worker.worker import Worker
+
+log = logging.getLogger("tautolog.worker")
+
+AIOKAFKA: Mapping[str, Any] = {
+    name: parameter.default
+    for name, parameter in inspect.signature(AIOKafkaConsumer).parameters.items()
+    if parameter.kind is parameter.KEYWORD_ONLY
+}
+"""The settings of the installed aiokafka, with their defaults."""
+DEFAULTS: Mapping[str, Any] = {
+    **AIOKAFKA,
+    "auto_offset_reset": "earliest",
+    "isolation_level": "read_committed",
+    "metadata_max_age_ms": 10_000,  # the worker finds new partitions within this time
+    "client_rack": None,  # older versions of aiokafka lack it, and the worker fetches without aiokafka
+}
+OWN = {"bootstrap_servers", "group_id", "enable_auto_commit"}
+CHOICES = {
+    "auto_offset_reset": ("earliest", "latest", "none"),
+    "isolation_level": ("read_committed", "read_uncommitted"),
+    "security_protocol": ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"),
+}
+LEAST = {
+    "connections_max_idle_ms": 1,
+    "fetch_max_bytes": 0,
+    "fetch_max_wait_ms": 0,
+    "fetch_min_bytes": 0,
+    "heartbeat_interval_ms": 1,
+    "max_partition_fetch_bytes": 0,
+    "max_poll_records": 1,
+    "metadata_max_age_ms": 0,
+    "rebalance_timeout_ms": 1,
+    "request_timeout_ms": 1,
+    "retry_backoff_ms": 0,
+    "session_timeout_ms": 1,
+}
+MAY_BE_NONE = {"connections_max_idle_ms", "max_poll_records", "rebalance_timeout_ms"}
+HIGHEST = 2**31 - 1
+WITHOUT_EFFECT = {
+    "auto_commit_interval_ms": "the worker commits only finished messages, several times a second",
+    "check_crcs": "the worker always compares checksums, because a damaged batch could make it skip messages",
+    "consumer_timeout_ms": "the worker does not poll",
+    "exclude_internal_topics": "the worker reads exactly the topics of its handlers",
+    "max_poll_interval_ms": "the worker stays in its group however long a handler runs",
+}
+
+
+def of(worker: Worker, name: str) -> dict[str, Any]:
+    """All settings of a worker with this name: those of the user, or else the defaults."""
+    settings = {
+        **DEFAULTS,
+        "client_id": name,
+        "rebalance_timeout_ms": int(worker.stop_seconds * 1000) + 10_000,  # a rebalance waits for running handlers
+        **worker.kafka,
+    }
+    if "heartbeat_interval_ms" not in worker.kafka:
+        settings["heartbeat_interval_ms"] = min(settings["heartbeat_interval_ms"], settings["session_timeout_ms"] // 3)
+    settings["auto_offset_reset"] = settings["auto_offset_reset"].lower()
+    return settings
+
+
+def check(worker: Worker) -> None:
+    """Raise `UsageError` if a setting is unknown or invalid, or would break a guarantee."""
+    for name, value in worker.kafka.items():
+        if why := _why_invalid(name, value) or _why_unsafe(worker, name, value):
+            raise UsageError(f"kafka={{{name!r}: …}}: {why}")
+
+
+def warn(worker: Worker) -> None:
+    """Log the settings that do not do what their user expects."""
+    for name, value in worker.kafka.items():
+        if name in WITHOUT_EFFECT and value != DEFAULTS[name]:
+            log.warning("kafka={%r: %r} has no effect: %s", name, value, WITHOUT_EFFECT[name])
+    settings = of(worker, "")
+    if (settings["rebalance_timeout_ms"] or settings["session_timeout_ms"]) < worker.stop_seconds * 1000:
+        log.warning("rebalance_timeout_ms is less than stop_seconds: the group may not wait for running handlers")
+
+
+def _why_invalid(name: str, value: Any) -> str | None:
+    if name not in DEFAULTS:
+        return "aiokafka's consumer has no such setting"
+    if name in OWN:
+        return "the worker chooses this setting itself"
+    if name in CHOICES and (str(value).lower() if name == "auto_offset_reset" else value) not in CHOICES[name]:
+        return f"choose one of {', '.join(CHOICES[name])}"
+    if name == "auto_offset_reset" and value is None:
+        return "write 'none' as a text"
+    if name in LEAST and not (value is None and name in MAY_BE_NONE):
+        whole = name.endswith(("_bytes", "_records"))
+        if not isinstance(value, int if whole else int | float) or not LEAST[name] <= value <= HIGHEST:
+            return f"it is a number from {LEAST[name]} to {HIGHEST}"
+    if name == "partition_assignment_strategy" and not (isinstance(value, list | tuple) and value):
+        return "it is a list of aiokafka's assignors"
+    return None
+
+
+def _why_unsafe(worker: Worker, name: str, value: Any) -> str | None:
+    if name in {"key_deserializer", "value_deserializer"} and value is not None:
+        return (
+            "a message that it cannot decode would stop its partition, and dead letters need the original bytes; "
+            "decode in the handler, for example with message.json()"
+        )
+    if name == "isolation_level" and value == "read_uncommitted" and worker.guarantee in {"inbox", "transactional"}:
+        return (
+            f"guarantee={worker.guarantee!r} needs read_committed: "
+            "a producer that aborts a transaction and repeats it would have two effects"
+        )
+    session_ms = worker.kafka.get("session_timeout_ms", DEFAULTS["session_timeout_ms"])
+    if name == "heartbeat_interval_ms" and isinstance(session_ms, int | float) and value >= session_ms:
+        return (
+            f"it must be less than session_timeout_ms ({session_ms}), or the worker loses its partitions all the time"
+        )
+    if name == "group_instance_id" and value is not None and str(worker.scale) not in {"1", "1..1"}:
+        return f"with scale={worker.scale} all processes would have this id, and each would fence the others"
+    return None
