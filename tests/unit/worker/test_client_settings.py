@@ -1,0 +1,57 @@
+"""Settings of aiokafka that a worker refuses, and a worker's stop between its runs."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from tautolog.worker import UsageError, Worker, settings
+from tautolog.worker.stopping import Stopping
+
+
+@pytest.mark.parametrize(
+    ("kafka", "more", "why"),
+    [
+        ({"value_deserializer": str}, {}, "decode in the handler"),
+        ({"key_deserializer": str}, {}, "decode in the handler"),
+        ({"isolation_level": "read_uncommitted"}, {"guarantee": "inbox"}, "needs read_committed"),
+        ({"isolation_level": "read_uncommitted"}, {"guarantee": "transactional"}, "needs read_committed"),
+        ({"auto_offset_reset": "smallest"}, {}, "choose one of"),
+        ({"heartbeat_interval_ms": 10_000}, {}, "less than session_timeout_ms"),
+        ({"group_instance_id": "a"}, {"scale": 2}, "fence the others"),
+        ({"fetch_max_bytes": "1"}, {}, "is a number"),
+        ({"topics": ["a"]}, {}, "no such setting"),
+    ],
+)
+def test_setting_is_refused(kafka, more, why):
+    with pytest.raises(UsageError, match=why):
+        settings.check(Worker("shop", kafka=kafka, **more))
+
+
+def test_harmless_settings_are_accepted_and_one_without_effect_is_named(caplog):
+    kafka = {"isolation_level": "read_uncommitted", "group_instance_id": "a", "value_deserializer": None}
+    worker = Worker("shop", kafka=kafka | {"check_crcs": False})
+    settings.check(worker)
+    settings.warn(worker)
+    assert [text.partition(": the")[0] for text in caplog.messages] == ["kafka={'check_crcs': False} has no effect"]
+
+
+def test_stop_ends_a_run_that_is_about_to_begin_and_no_later_one():
+    stopping = Stopping()
+
+    async def is_stopped():
+        with stopping.run() as event:
+            return event.is_set()
+
+    async def stopped_before_its_first_step():
+        task = asyncio.create_task(is_stopped())
+        stopping.request()
+        return await task
+
+    stopping.request()
+    assert asyncio.run(is_stopped())
+    stopping.request()
+    assert not asyncio.run(is_stopped())
+    assert asyncio.run(stopped_before_its_first_step())
+    assert not asyncio.run(is_stopped())
