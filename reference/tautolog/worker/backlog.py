@@ -33,8 +33,7 @@ from tautolog.core.records.batch import OVERHEAD as PREFIX_BYTES
 from tautolog.core.records.codecs import MOST_BYTES, plain
 from tautolog.core.records.crc32c import crc32c
 from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import read_span
-from tautolog.core.records.varint import read_varint
+from tautolog.core.records.varint import read_unsigned, read_varint
 from tautolog.worker.message import Message
 
 BATCH_BYTES, MESSAGE_BYTES, HEADER_BYTES = 300, 600, 160
@@ -193,33 +192,50 @@ class Backlog:
         if attributes & COMPRESSION_MASK and count:
             data, at = self._expand(attributes & COMPRESSION_MASK, data[at:]), 0
         limit = len(data)
-        for _ in range(count):
-            start, at, later, delta, _, key, key_end, value, value_end, headers, headers_at = read_span(data, at, limit)
-            offset = base + delta
-            if not last < offset < end:
-                raise RecordsError(f"a record has the offset {offset}")
-            last = offset
-            if offset >= first:
-                yield (
-                    Message(
-                        topic,
-                        number,
-                        offset,
-                        data[key:key_end] if key_end >= 0 else None,
-                        data[value:value_end] if value_end >= 0 else None,
-                        self._headers(data, headers_at, headers, at) if headers else (),
-                        append_time if appended else base_timestamp + later,
-                        log,
-                    ),
-                    at - start + MESSAGE_BYTES + headers * HEADER_BYTES,
-                )
+        try:
+            for _ in range(count):
+                # Each number is a zigzag varint. Those of one or two bytes are decoded in place, because a call for each
+                # (as in `read_span`) makes a worker with batches a quarter slower.
+                size, at = data[at], at + 1
+                if size > 127:
+                    size, at = (size - 128 + (b << 7), at + 1) if (b := data[at]) < 128 else read_unsigned(data, at - 1)
+                stop, later, at = at + (size >> 1), data[at + 1], at + 2
+                if later > 127:
+                    later, at = (
+                        (later - 128 + (b << 7), at + 1) if (b := data[at]) < 128 else read_unsigned(data, at - 1)
+                    )
+                delta, at = data[at], at + 1
+                if delta > 127:
+                    delta, at = (
+                        (delta - 128 + (b << 7), at + 1) if (b := data[at]) < 128 else read_unsigned(data, at - 1)
+                    )
+                n, at = data[at], at + 1
+                if n > 127:
+                    n, at = read_unsigned(data, at - 1)
+                key = None if n & 1 else data[at : (at := at + (n >> 1))]
+                n, at = data[at], at + 1
+                if n > 127:
+                    n, at = (n - 128 + (b << 7), at + 1) if (b := data[at]) < 128 else read_unsigned(data, at - 1)
+                value = None if n & 1 else data[at : (at := at + (n >> 1))]
+                headers = self._headers(data, at, stop) if data[at] or at + 1 != stop else ()
+                offset, at = base + (delta >> 1), stop
+                if (size | delta) & 1 or stop > limit or not last < offset < end:
+                    raise RecordsError("a record has a wrong length or offset")
+                last = offset
+                if offset >= first:
+                    stamp = append_time if appended else base_timestamp + (later >> 1 ^ -(later & 1))
+                    memory = (size >> 1) + MESSAGE_BYTES + len(headers) * HEADER_BYTES
+                    yield Message(topic, number, offset, key, value, headers, stamp, log), memory
+        except IndexError:
+            raise RecordsError("a record runs past the end of its batch") from None
         if at != limit:
             raise RecordsError(f"{limit - at} bytes follow its last record")
 
-    def _headers(self, data: bytes, at: int, count: int, end: int) -> Any:
+    def _headers(self, data: bytes, at: int, end: int) -> Any:
         """A name that is not UTF-8 keeps its bytes as surrogates, like the name of a file in Python."""
-        if count * HEADER_BYTES > MOST_BYTES:
-            raise RecordsError(f"the {count} headers of a record need more than {MOST_BYTES} bytes")
+        count, at = read_varint(data, at)
+        if not 0 <= count * HEADER_BYTES <= MOST_BYTES:
+            raise RecordsError(f"a record has {count} headers")
         headers = []
         for _ in range(count):
             name_bytes, name = read_varint(data, at)
@@ -243,12 +259,12 @@ class Backlog:
             entries = _old_entries(inner)
             if batch.magic == 1:  # the inner offsets are relative, and the outer one is that of the last record
                 shift = batch.offset - max((offset for offset, _ in _old_entries(inner)), default=0)
-        last = batch.first - 1
+        (topic, number), last = self._place, batch.first - 1
         for offset, body in entries:
             _, own_timestamp, key, value = _old_fields(body)
             if last < offset + shift < batch.end:
                 last, stamp = offset + shift, timestamp if attributes & LOG_APPEND_TIME else own_timestamp
-                yield Message(*self._place, last, key, value, (), stamp, self._log), len(body) + MESSAGE_BYTES
+                yield Message(topic, number, last, key, value, (), stamp, self._log), len(body) + MESSAGE_BYTES
 
 
 def _old_entries(data: bytes) -> Iterator[tuple[int, bytes]]:

@@ -6,6 +6,7 @@ import shlex
 from pathlib import Path
 
 import pytest
+from aiokafka import TopicPartition
 from click.testing import CliRunner
 
 from support.secured import Secured
@@ -14,6 +15,7 @@ from tautolog.cli import client_config
 from tautolog.cli.main import tautolog
 from tautolog.worker import Reject, Worker, WorkerError
 from tautolog.worker import running as worker_running
+from tautolog.worker.kafka import Admin
 
 GUIDE = Path(__file__).parents[3] / "docs/how-to/permissions-and-quotas.md"
 
@@ -78,13 +80,16 @@ def test_permissions_of_the_guide_are_enough_and_each_missing_one_is_named(tmp_p
 
         return worker
 
+    async def is_committed():
+        security, others = client_config.split(broker.client_config("SASL_SSL"))
+        async with Admin(others["bootstrap.servers"], client_config.for_aiokafka(security)) as client:
+            found = await client.committed("billing", [TopicPartition("orders", 0)])
+        return [one.offset for one in found.values()] == [2]
+
     async def work():
         async with running(billing()) as (task,):
-            for name, value in (("invoices", "good"), ("orders.dead", "bad")):
-                await until(
-                    lambda n=name, v=value: task.done() or asyncio.to_thread(lambda: v in admin(f"consume {n}"))
-                )
-            admin(group.replace("acl add", "acl remove"))
+            await until(lambda: task.done() or is_committed())
+            admin(group.replace("acl add", "acl delete"))
             await asyncio.wait([task])
 
     with Secured(tmp_path, {"authorizer.class.name": authorizer, "super.users": "User:admin"}) as broker:

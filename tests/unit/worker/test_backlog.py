@@ -115,3 +115,10 @@ def test_partitions_that_never_finish_leave_room_for_the_last_one():
             used[number] += room
     assert Budget(10_000, used).room(0) == 100
     assert sum(used) <= 10_000
+
+
+def test_numbers_of_each_width_are_decoded():
+    sizes = [0, 63, 64, 8191, 8192, *[1] * 8200]
+    records = [Record(n, 10**6 + (-1) ** n * 3 * n, b"k" * size, b"v" * size) for n, size in enumerate(sizes)]
+    messages = filled(bytes(build(records))).take(PLENTY, PLENTY, PLENTY).messages
+    assert [Record(one.offset, one.timestamp, one.key, one.value) for one in messages] == records
