@@ -12,6 +12,7 @@ import os
 import shutil
 import stat
 import sys
+import threading
 from pathlib import Path
 
 
@@ -20,7 +21,13 @@ def remember(shadow: Path) -> None:
     real = os.fsync
     shadow.mkdir(parents=True, exist_ok=True)
 
+    one_at_a_time = threading.Lock()  # two syncs may cover the same folder, and the older copy must not win
+
     def fsync(descriptor: int) -> None:
+        with one_at_a_time:
+            copy_and_sync(descriptor)
+
+    def copy_and_sync(descriptor: int) -> None:
         what = os.fstat(descriptor)
         if stat.S_ISDIR(what.st_mode):
             names = {}

@@ -2,6 +2,8 @@
 
 import asyncio
 import threading
+from functools import partial
+from types import SimpleNamespace
 
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.messages.api_versions import ApiVersion, ApiVersionsResponse
@@ -29,13 +31,14 @@ KNOWN = [
 
 
 class Disk:
-    """Stores the paths with unsynced writes. A sync waits until `open` is set, and fails with `error`."""
+    """Stores the paths with unsynced writes. A sync waits until `open` is set, unless its folder is `quick`, and fails with `error`."""
 
     def __init__(self):
         self.unsynced = []
         self.syncs = []
         self.open = threading.Event()
         self.open.set()
+        self.quick = set()
         self.error = None
         self.closed = False
 
@@ -46,21 +49,25 @@ class Disk:
     def dirty_in(self, folder):
         return any(path.startswith(folder) for path in self.unsynced)
 
+    def dirty_outside(self, folder):
+        return not all(path.startswith(folder) for path in self.unsynced)
+
     def write(self, path):
         self.unsynced.append(path)
 
-    def begin_sync(self, folder=""):
+    def begin_sync(self, folder="", *, without=None):
         self.syncs.append(folder)
-        self.unsynced = [path for path in self.unsynced if not path.startswith(folder)]
-        return self
+        covered = [path for path in self.unsynced if path.startswith(folder) and path.split("/")[0] != without]
+        self.unsynced = [path for path in self.unsynced if path not in covered]
+        return SimpleNamespace(run=partial(self.run, folder))
 
-    def run(self):
-        assert self.open.wait(20)
+    def run(self, folder):
+        assert folder in self.quick or self.open.wait(20)
         if self.error is not None:
             raise self.error
 
-    def end_sync(self):
-        pass
+    def end_sync(self, _sync):
+        return True
 
     def close(self):
         self.closed = True

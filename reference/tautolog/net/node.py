@@ -261,11 +261,9 @@ class Driver:
         leaving: list[Effect] = []
         for effect in self._node.outbox:
             folder = self._waits_for(effect)
-            if folder is None or not self._syncs.needed(folder):
+            if folder is None or not self._syncs.hold(effect, folder):
                 leaving.append(effect)
-                continue
-            self._syncs.hold(effect, folder)
-            if type(effect) is Reply:
+            elif type(effect) is Reply:
                 effect.token.decide()
         self._node.outbox.clear()
         self._release(leaving)
@@ -275,11 +273,9 @@ class Driver:
         after = effect.after
         if after is Durable.NOTHING:
             return None
-        if self._always:
-            return EVERYTHING
         if after is Durable.METADATA:
             return METADATA_FOLDER
-        return EVERYTHING if type(effect) is Synced and effect.forced else None
+        return EVERYTHING if self._always or (type(effect) is Synced and effect.forced) else None
 
     def _release(self, effects: list[Effect]) -> None:
         """Carry out effects. `Synced` comes last, because each is a step of the node with new effects."""

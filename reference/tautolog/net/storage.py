@@ -9,8 +9,8 @@ bytes after the tracked size are never read, and the next append overwrites them
 `replace` writes the new content of `NAME` to another file, `NAME~NUMBER~CHECKSUM`, which is renamed to `NAME` after a sync. If the
 process ends before that, the next process finds both files. It uses the new one if its checksum is right, and else the old one.
 
-One sync may run in another thread while the event loop continues to write (`begin_sync`, `Sync.run`, `end_sync`). Only `Sync.run`
-may be called in another thread.
+Syncs may run in other threads while the event loop continues to write (`begin_sync`, `Sync.run`, `end_sync`). Only `Sync.run` may be
+called in another thread. It syncs many files at the same time, because each of them mostly waits for the disk.
 """
 
 from __future__ import annotations
@@ -19,16 +19,22 @@ import contextlib
 import errno
 import os
 import re
+from collections import OrderedDict, deque
+from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import Any
 
 from tautolog.core.messages._base import Buffer
 from tautolog.core.ports import StorageError, StorageFull, SyncFailed
 from tautolog.core.records.crc32c import crc32c
 from tautolog.net.directory import OWN
+from tautolog.net.unsynced import SYNC_THREADS, Unsynced
 
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 """The errors of a full disk, a quota and a file size limit."""
+
+MOST_RENAMED = 500
+"""The maximum number of replacements that one call of `end_sync` gives their final names."""
 
 _REPLACEMENT = re.compile(r"(.+)~(\d+)~([0-9a-f]{8})")
 
@@ -36,7 +42,7 @@ _REPLACEMENT = re.compile(r"(.+)~(\d+)~([0-9a-f]{8})")
 class _File:
     """An open file. `pins` is the number of running syncs that need its descriptor. `gone` means: close it after them."""
 
-    __slots__ = ("descriptor", "gone", "path", "pins", "size", "used")
+    __slots__ = ("descriptor", "dirty", "gone", "path", "pins", "size", "used")
 
     def __init__(self, path: str, descriptor: int, size: int) -> None:
         self.path = path
@@ -44,53 +50,79 @@ class _File:
         self.size = size
         self.used = True
         self.pins = 0
-        self.gone = False
+        self.dirty = self.gone = False
+
+
+class _Threads:
+    """Syncs files with the calling thread and up to `count` others."""
+
+    def __init__(self, count: int) -> None:
+        self._count = count
+        self._pool = ThreadPoolExecutor(count, "sync")
+
+    def sync(self, targets: Iterable[_File | str]) -> None:
+        """Sync open files, and files and folders by their full paths. Raises `SyncFailed`."""
+        left = deque(targets)
+        helpers = [self._pool.submit(_sync_each, left) for _ in range(min(self._count, len(left) - 1))]
+        try:
+            _sync_each(left)
+        finally:
+            # A helper that has not begun waits behind another sync. The others still use descriptors that the caller may close.
+            helpers = [helper for helper in helpers if not helper.cancel()]
+            if helpers:
+                wait(helpers)
+        for helper in helpers:
+            helper.result()
 
 
 class Sync:
-    """Makes all writes before its start durable: in open files, in closed files, and in folders."""
+    """Makes all writes before its start durable: in open files, and in other files and folders, which have their full paths."""
 
-    __slots__ = ("closed", "files", "folders", "replaced", "succeeded")
+    __slots__ = ("_threads", "files", "paths", "replaced", "succeeded")
 
-    def __init__(self, folders: list[Path]) -> None:
+    def __init__(self, threads: _Threads) -> None:
+        self._threads = threads
         self.files: list[_File] = []
-        self.closed: list[Path] = []
-        self.folders = folders
-        self.replaced: dict[str, str] = {}
+        self.paths: list[str] = []
+        self.replaced: list[tuple[str, str]] = []
         self.succeeded = False
 
     def run(self) -> None:
         """Run the sync, in any thread. Raises `SyncFailed`."""
-        for file in self.files:
-            _sync_descriptor(file.descriptor, file.path)
-        for path in (*self.closed, *self.folders):
-            _sync_path(path)
+        self._threads.sync([*self.files, *self.paths])
         self.succeeded = True
 
 
 class FileStorage:
-    """A `Storage` under `root`, with at most `descriptors` files open."""
+    """A `Storage` under `root`. Together with its syncs, it uses at most `descriptors` file descriptors."""
 
     def __init__(self, root: Path, *, descriptors: int = 256) -> None:
         self._root = root
-        self._limit = max(descriptors, 8)
-        self._files: dict[str, _File] = {}
+        descriptors = max(descriptors, 8)
+        helpers = min(descriptors // 8, SYNC_THREADS - 1)
+        self._threads = _Threads(helpers)
+        self._limit = descriptors - helpers - 3  # each of two syncs opens files, and so do `replace` and `list`
+        self._files: OrderedDict[str, _File] = OrderedDict()
+        self._pins = self._gone = 0
         self._replacements: dict[str, str] = {}  # path -> the suffix of its newest content, until that is durable
+        self._syncing: dict[str, str] = {}  # path -> the suffix of the content that a running sync covers
         self._replaced = 0
-        self._dirty: dict[str, None] = {}
-        self._folders: dict[Path, None] = {}
-        self._running: Sync | None = None
-        _finish_replacements(root)
+        self._unsynced = Unsynced()
+        self._running: list[Sync] = []
+        _finish_replacements(root, self._threads)
 
     @property
     def dirty(self) -> bool:
         """Whether anything was written that no sync has begun to cover."""
-        return bool(self._dirty or self._folders)
+        return bool(self._unsynced)
 
     def dirty_in(self, folder: str) -> bool:
         """The same for one top-level folder."""
-        inside = f"{folder}/"
-        return self._root / folder in self._folders or any(path.startswith(inside) for path in self._dirty)
+        return self._unsynced.inside(folder)
+
+    def dirty_outside(self, folder: str) -> bool:
+        """The same for everything except one top-level folder."""
+        return self._unsynced.outside(folder)
 
     @property
     def open_files(self) -> int:
@@ -110,7 +142,9 @@ class FileStorage:
             raise _refusal(path, error) from error
         file.size = position + len(data)
         file.used = True
-        self._dirty[path] = None
+        if not file.dirty:
+            file.dirty = True
+            self._unsynced.add_file(path)
         return position
 
     def read(self, path: str, position: int, length: int) -> Buffer:
@@ -153,7 +187,7 @@ class FileStorage:
         except OSError as error:
             raise _refusal(path, error) from error
         file.size = length
-        self._dirty[path] = None
+        self._unsynced.add_file(path)
 
     def replace(self, path: str, data: Buffer) -> None:
         """Replace the content of a file. After a power cut the file has its whole old or its whole new content."""
@@ -161,35 +195,33 @@ class FileStorage:
         suffix = f"~{self._replaced}~{crc32c(data):08x}"
         target = self._root / (path + suffix)
         try:
-            self._make_folder(target.parent)
+            self._make_folder(path)
             target.write_bytes(data)
         except OSError as error:
             with contextlib.suppress(OSError):
                 target.unlink(missing_ok=True)
             raise _refusal(path, error) from error
         self._close(path)
-        older = self._place(path)
-        if path in self._replacements:
-            with contextlib.suppress(OSError):  # if it stays, its smaller number shows that it is older
-                older.unlink()
+        older = self._replacements.get(path)
+        if older is not None and older != self._syncing.get(path):  # effects may wait for the sync of the older content
+            self._drop(path + older)
         self._replacements[path] = suffix
-        self._dirty[path] = None
-        self._folders[target.parent] = None
+        self._unsynced.add_file(path)
+        self._unsynced.add_name(path)
 
     def remove(self, path: str) -> None:
         """Delete a file, if it exists."""
-        target = self._root / path
         try:
-            target.unlink(missing_ok=True)
-            if path in self._replacements:
-                self._place(path).unlink(missing_ok=True)
-                del self._replacements[path]
+            (self._root / path).unlink(missing_ok=True)
+            for suffixes in (self._syncing, self._replacements):
+                if path in suffixes:
+                    (self._root / (path + suffixes[path])).unlink(missing_ok=True)
+                    del suffixes[path]
         except OSError as error:
             raise _refusal(path, error) from error
         self._close(path)
-        self._dirty.pop(path, None)
-        self._folders[target.parent] = None
-        self._remove_folder(target.parent)
+        self._unsynced.discard_file(path)
+        self._name_gone(path)
 
     def rename(self, path: str, target: str) -> None:
         """Move a file or a whole folder. A file replaces the file at `target`; a folder needs a `target` that does not exist."""
@@ -198,22 +230,17 @@ class FileStorage:
             if source.is_dir() and destination.exists():
                 raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST))
             source.stat()  # a missing source must not leave a new folder behind
-            self._make_folder(destination.parent)
+            moved = self._files_in(path) if source.is_dir() else [path]
+            self._make_folder(target)
             source.replace(destination)
         except OSError as error:
             raise _refusal(path, error) from error
         self._close(target)
-        self._dirty.pop(target, None)
-        for known in (self._files, self._dirty, self._replacements):
-            _move_keys(known, path, target)
-        for name, file in self._files.items():
-            file.path = name
-        for folder in [folder for folder in self._folders if folder == source or source in folder.parents]:
-            del self._folders[folder]
-        self._folders |= dict.fromkeys((source.parent, destination.parent))
-        if destination.is_dir():
-            self._folders[destination] = None
-        self._remove_folder(source.parent)
+        self._unsynced.discard_file(target)
+        for old in moved:
+            self._move(old, target + old[len(path) :])
+        self._unsynced.add_name(target)
+        self._name_gone(path)
 
     def list(self, folder: str) -> list[str]:
         """Return the sorted names in `folder` (`""` is the root). Names of folders end with `/`."""
@@ -230,51 +257,65 @@ class FileStorage:
 
     def mark_dirty(self, path: str) -> None:
         """Let the next sync cover this file, its bytes and its name, although an earlier process wrote them."""
-        self._dirty[path] = None
-        self._folders |= dict.fromkeys(((self._root / path).parent, self._root))
+        self._unsynced.add_file(path)
+        self._unsynced.add_name(path, levels=2)
 
     def sync_all(self) -> None:
-        """Make all writes durable, including those of a running sync. Raises `SyncFailed`."""
-        running = self._running
-        if running is not None:
+        """Make all writes durable, including those of running syncs. Raises `SyncFailed`."""
+        for running in self._running:
             running.run()
-        self.begin_sync().run()
-        self.end_sync()
-        self._running = running
+        sync = self.begin_sync()
+        sync.run()
+        while not self.end_sync(sync):
+            pass
 
-    def begin_sync(self, folder: str = "") -> Sync:
-        """Begin a sync of all writes until now, or of one top-level folder. There can be only one sync until `end_sync`."""
-        inside = f"{folder}/" if folder else ""
-        paths = [path for path in self._dirty if path.startswith(inside)]
-        above = self._root / folder
-        folders = [known for known in self._folders if above in (known, *known.parents) or known == self._root]
-        self._running = sync = Sync(folders)
-        for path in paths:
-            del self._dirty[path]
+    def begin_sync(self, folder: str = "", *, without: str | None = None) -> Sync:
+        """Begin a sync of all writes until now, of one top-level folder, or of all `without` one."""
+        files, folders = self._unsynced.take(folder, without)
+        sync = Sync(self._threads)
+        self._running.append(sync)
+        for path in files:
+            suffix = self._replacements.get(path, "")
+            if suffix:
+                if self._syncing.get(path, suffix) != suffix:  # `sync_all` has just repeated the running sync
+                    self._put_in_place(path, self._syncing.pop(path))
+                self._syncing[path] = suffix
+                sync.replaced.append((path, suffix))
             file = self._files.get(path)
-            if path in self._replacements:
-                sync.replaced[path] = self._replacements[path]
-            if file is None:
-                sync.closed.append(self._place(path))
+            if file is not None:
+                file.dirty = False
+            # A pinned file cannot be closed. If all were pinned, the next file would exceed the limit of descriptors.
+            if file is None or self._pins >= self._limit // 2:
+                sync.paths.append(f"{self._root}/{path}{suffix}")
             else:
                 file.pins += 1
+                self._pins += 1
                 sync.files.append(file)
-        for known in folders:
-            del self._folders[known]
+        sync.paths += [f"{self._root}/{path}" for path in folders]
         return sync
 
-    def end_sync(self) -> None:
-        """End the running sync after it has succeeded or failed."""
-        sync, self._running = self._running, None
+    def end_sync(self, sync: Sync | None = None) -> bool:
+        """End a sync, by default the newest, after it has succeeded or failed. Return whether that is done; if not, call it again."""
         if sync is None:
-            return
-        for file in sync.files:
+            return not self._running or self.end_sync(self._running[-1])
+        while sync.files:
+            file = sync.files.pop()
             file.pins -= 1
+            self._pins -= 1
             if file.gone and not file.pins:
+                self._gone -= 1
                 os.close(file.descriptor)
-        if sync.succeeded:
-            for path, suffix in sync.replaced.items():
-                self._put_in_place(path, suffix)
+        for _ in range(min(len(sync.replaced), MOST_RENAMED)):
+            path, suffix = sync.replaced.pop()
+            if self._syncing.get(path) == suffix:
+                del self._syncing[path]
+                if sync.succeeded:
+                    self._put_in_place(path, suffix)
+                elif self._replacements.get(path) != suffix:
+                    self._drop(path + suffix)
+        if not sync.replaced:
+            self._running.remove(sync)
+        return not sync.replaced
 
     def close(self) -> None:
         """Close every descriptor. Nothing is synced."""
@@ -285,16 +326,42 @@ class FileStorage:
         """Return the path of the newest content of a file."""
         return self._root / (path + self._replacements.get(path, ""))
 
-    def _put_in_place(self, path: str, suffix: str | None) -> None:
-        """Rename durable new content to its final name, unless there is newer content. If that fails, a later start does it."""
-        if suffix is not None and self._replacements.get(path) == suffix:
-            with contextlib.suppress(OSError):
-                (self._root / (path + suffix)).replace(self._root / path)
+    def _put_in_place(self, path: str, suffix: str) -> None:
+        """Rename durable new content to its final name. If that fails, a later start does it."""
+        with contextlib.suppress(OSError):
+            (self._root / (path + suffix)).replace(self._root / path)
+            if self._replacements.get(path) == suffix:
                 del self._replacements[path]
+
+    def _drop(self, name: str) -> None:
+        """Delete content that was replaced before it was durable. If it stays, its smaller number shows that it is older."""
+        with contextlib.suppress(OSError):
+            (self._root / name).unlink()
+
+    def _files_in(self, folder: str) -> Iterable[str]:
+        """Return the paths of the files in a folder and below it."""
+        found: list[str] = []
+        for name in self.list(folder):
+            found += self._files_in(f"{folder}/{name[:-1]}") if name.endswith("/") else [f"{folder}/{name}"]
+        return found
+
+    def _move(self, old: str, new: str) -> None:
+        """Note that a file has another path."""
+        if old in self._files:
+            self._files[new] = self._files.pop(old)
+            self._files[new].path = new
+        if old in self._replacements:
+            self._replacements[new] = self._replacements.pop(old)
+        syncing = self._syncing.pop(old, None)  # the running sync knows only the old path
+        if syncing is not None and syncing != self._replacements.get(new):
+            self._put_in_place(new, syncing)
+        if self._unsynced.discard_file(old) or syncing is not None:
+            self._unsynced.add_file(new)
+        self._unsynced.add_name(new)
 
     def _open(self, path: str, *, create: bool = False) -> _File:
         """Open a file. If too many are open, close another one first."""
-        if len(self._files) >= self._limit:
+        if len(self._files) + self._gone >= self._limit:
             self._close_one()
         target = self._place(path)
         flags = os.O_RDWR | os.O_CLOEXEC
@@ -304,9 +371,9 @@ class FileStorage:
             except FileNotFoundError:
                 if not create:
                     raise
-                self._make_folder(target.parent)
+                self._make_folder(path)
                 descriptor = os.open(target, flags | os.O_CREAT | os.O_EXCL, 0o644)
-                self._folders[target.parent] = None
+                self._unsynced.add_name(path)
             file = self._files[path] = _File(path, descriptor, os.fstat(descriptor).st_size)
         except OSError as error:
             raise _refusal(path, error) from error
@@ -320,8 +387,7 @@ class FileStorage:
                 self._close(path)
                 return
             file.used = False
-            del self._files[path]
-            self._files[path] = file
+            self._files.move_to_end(path)
 
     def _close(self, path: str) -> None:
         """Close the descriptor of `path` if it is open. If a sync uses it, `end_sync` closes it."""
@@ -330,6 +396,7 @@ class FileStorage:
             return
         if file.pins:
             file.gone = True
+            self._gone += 1
         else:
             os.close(file.descriptor)
 
@@ -338,24 +405,24 @@ class FileStorage:
         with contextlib.suppress(OSError):
             os.ftruncate(file.descriptor, file.size)
 
-    def _make_folder(self, folder: Path) -> None:
-        """Create a folder and its parents. The next sync covers their names."""
-        missing = []
+    def _make_folder(self, path: str) -> None:
+        """Create the folder of a path, and its parents. The next sync covers their names."""
+        folder, missing = (self._root / path).parent, []
         while not folder.is_dir():
             missing.append(folder)
             folder = folder.parent
+        if missing:
+            self._unsynced.add_name(path, levels=1 + len(missing))
         for new in reversed(missing):
             new.mkdir()
-            self._folders[new.parent] = None
 
-    def _remove_folder(self, folder: Path) -> None:
-        """Remove a folder if it is empty."""
-        if folder == self._root:
-            return
-        with contextlib.suppress(OSError):
-            folder.rmdir()
-            self._folders.pop(folder, None)
-            self._folders[folder.parent] = None
+    def _name_gone(self, path: str) -> None:
+        """Note that a name is gone, and remove its folder if that is empty now."""
+        self._unsynced.add_name(path)
+        if "/" in path:
+            with contextlib.suppress(OSError):
+                (self._root / path).parent.rmdir()
+                self._unsynced.add_name(path, levels=2)
 
 
 def replacements(folder: Path, names: list[str]) -> list[tuple[str, str | None]]:
@@ -367,28 +434,32 @@ def replacements(folder: Path, names: list[str]) -> list[tuple[str, str | None]]
     ]
 
 
-def _finish_replacements(root: Path) -> None:
+def _finish_replacements(root: Path, threads: _Threads) -> None:
     """Finish the replacements of the last process: if the new content is complete, it replaces the old content."""
-    for place, _, names in os.walk(root):
-        folder = Path(place)
-        found = replacements(folder, names)
-        for name, target in found:
-            if target is None:
-                (folder / name).unlink()
-            else:
-                _sync_path(folder / name)
-                (folder / name).replace(folder / target)
-        if found:
-            _sync_path(folder)
+    found = [(Path(place), *one) for place, _, names in os.walk(root) for one in replacements(Path(place), names)]
+    threads.sync(str(folder / name) for folder, name, target in found if target is not None)
+    for folder, name, target in found:
+        if target is None:
+            (folder / name).unlink()
+        else:
+            (folder / name).replace(folder / target)
+    threads.sync({str(folder) for folder, _, _ in found})
 
 
-def _move_keys(known: dict[str, Any], path: str, target: str) -> None:
-    """Rename the keys for `path` and everything inside it to `target`."""
-    for name in [name for name in known if name == path or name.startswith(f"{path}/")]:
-        known[target + name[len(path) :]] = known.pop(name)
+def _sync_each(left: deque[_File | str]) -> None:
+    """Sync files until none is left. Several threads may do this with the same queue."""
+    while True:
+        try:
+            target = left.popleft()
+        except IndexError:
+            return
+        if isinstance(target, str):
+            _sync_path(target)
+        else:
+            _sync_descriptor(target.descriptor, target.path)
 
 
-def _sync_path(path: Path) -> None:
+def _sync_path(path: str) -> None:
     """Sync a file, or the names in a folder. A deleted file needs no sync."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -397,7 +468,7 @@ def _sync_path(path: Path) -> None:
     except OSError as error:
         raise SyncFailed(f"{path}: {error.strerror}") from error
     try:
-        _sync_descriptor(descriptor, str(path))
+        _sync_descriptor(descriptor, path)
     finally:
         os.close(descriptor)
 

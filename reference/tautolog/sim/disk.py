@@ -14,7 +14,8 @@ so the same calls with the same chance leave the same bytes.
 | bit rot on read | `rot_reads(pattern)` | the next matching reads have one bit flipped; the stored bytes stay right |
 | misdirected write | `misdirect(pattern)` | the next matching append lands somewhere in its file, with zeros where it should be |
 
-A sync takes no time here. The simulated machine decides when `Sync.run` is called, and so how slow its disk is.
+A sync takes no time here. The simulated machine decides when `Sync.run` is called, and so how slow its disk is. Several syncs may
+run at the same time, and end in any order.
 """
 
 from __future__ import annotations
@@ -28,6 +29,8 @@ from typing import Final, Literal, Protocol, TypeAlias
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.messages._base import Buffer
 from tautolog.core.ports import StorageError, StorageFull, SyncFailed
+from tautolog.net.unsynced import SYNC_THREADS, Unsynced, parent
+from tautolog.sim.names import Names
 
 Operation: TypeAlias = Literal["append", "read", "truncate", "replace", "remove", "rename", "sync"]
 
@@ -77,9 +80,10 @@ _Moves: TypeAlias = list[tuple[str | None, str | None, _File]]
 class _Renamed:
     """Names that change together: (old name or None, new name or None, file). It is durable when one of `folders` is synced."""
 
-    __slots__ = ("folders", "moves")
+    __slots__ = ("folders", "moves", "number")
 
-    def __init__(self, folders: tuple[str, ...], moves: _Moves) -> None:
+    def __init__(self, number: int, folders: tuple[str, ...], moves: _Moves) -> None:
+        self.number = number
         self.folders = folders
         self.moves = moves
 
@@ -104,10 +108,12 @@ class _Fault:
 class Sync:
     """Makes all earlier writes durable. Later writes wait for the next sync."""
 
-    __slots__ = ("_disk", "files", "renamed")
+    __slots__ = ("_disk", "files", "renamed", "rounds")
 
-    def __init__(self, disk: SimDisk, files: dict[_File, int], renamed: list[_Renamed]) -> None:
+    def __init__(self, disk: SimDisk, files: dict[_File, int], renamed: list[_Renamed], targets: int) -> None:
         self._disk = disk
+        self.rounds = max(1, -(-targets // SYNC_THREADS))
+        """How many times the sync waits for the disk, because it has only some threads for all its files and folders."""
         self.files = files  # and how many of each file's changes are covered, since the file was made
         self.renamed = renamed
 
@@ -127,14 +133,15 @@ class SimDisk:
         self.number = 1
         """The first disk of the machine is 1. `wipe` replaces it by the next one."""
         self._chance: RandomNumbers = _LoseEverything() if chance is None else chance
-        self._names: dict[str, _File] = {}
+        self._names: Names[_File] = Names()
         self._durable_names: dict[str, _File] = {}
         self._pending_names: dict[_Renamed, None] = {}
+        self._pending_in: dict[str, dict[_Renamed, None]] = {}  # the same by folder
+        self._renames = 0
         self._pending_files: dict[_File, None] = {}
         self._dropped: dict[_File, None] = {}  # readers see bytes that a failed sync has dropped
-        self._dirty_files: dict[_File, str] = {}  # written by this process and not covered by a sync yet; their paths
-        self._dirty_folders: dict[str, None] = {}
-        self._running: Sync | None = None
+        self._unsynced = Unsynced()  # only the writes of this process
+        self._running: list[Sync] = []
         self._used = 0
         self._faults: list[_Fault] = []
 
@@ -147,8 +154,8 @@ class SimDisk:
         self._need(len(data))
         file = self._names.get(path)
         if file is None:
-            file = self._names[path] = _File()
-            self._rename((_folder(path),), [(None, path, file)])
+            file = self._names.add(path, _File())
+            self._rename((path,), [(None, path, file)])
         elif file.replaced:
             raise InvariantBroken(f"{path} was written by `replace`: nothing may be appended")
         position = len(file.content)
@@ -192,104 +199,93 @@ class SimDisk:
         if path in self._names and not self._names[path].replaced:
             raise InvariantBroken(f"{path} was appended to: it may not be replaced")
         self._used += len(data) - self.size(path)
-        if path in self._names:
-            self._dirty_files.pop(self._names[path], None)
-        file = self._names[path] = _File(bytes(data), replaced=True)
-        self._dirty_files[file] = path
-        self._rename((_folder(path),), [(None, path, file)])
+        file = self._names.add(path, _File(bytes(data), replaced=True))
+        self._unsynced.add_file(path)
+        self._rename((path,), [(None, path, file)])
 
     def remove(self, path: str) -> None:
         """Delete a file, if it exists."""
         self._check("remove", path)
-        file = self._names.pop(path, None)
+        file = self._names.remove(path)
         if file is not None:
             self._used -= len(file.content)
-            self._dirty_files.pop(file, None)
-            self._rename((_folder(path),), [(path, None, file)])
+            self._unsynced.discard_file(path)
+            self._rename((path,), [(path, None, file)])
 
     def rename(self, path: str, target: str) -> None:
         """Move a file or a whole folder. A file replaces the file at `target`; a folder needs a `target` that does not exist."""
         self._check("rename", path)
-        moved = [name for name in self._names if name == path or name.startswith(f"{path}/")]
+        moved = [path] if path in self._names else self._names.below(path)
         if not moved:
             raise StorageError(f"{path}: No such file or directory")
         moves: _Moves = []
         if path in self._names:
             if self.list(target):
                 raise StorageError(f"{target}: Is a directory")
-            replaced = self._names.pop(target, None)
+            replaced = self._names.remove(target)
             if replaced is not None:
                 self._used -= len(replaced.content)
-                self._dirty_files.pop(replaced, None)
+                self._unsynced.discard_file(target)
                 moves.append((target, None, replaced))
             if self._names[path].replaced or (replaced is not None and replaced.replaced):
                 raise InvariantBroken(f"{path} or {target} was written by `replace`: it may not be renamed")
         elif target in self._names or self.list(target):
             raise StorageError(f"{target}: File exists")
         for name in moved:
-            file = self._names.pop(name)
             new = target + name[len(path) :]
-            self._names[new] = file
-            if file in self._dirty_files:
-                self._dirty_files[file] = new
+            file = self._names.add(new, self._names[name])
+            self._names.remove(name)
+            if self._unsynced.discard_file(name):
+                self._unsynced.add_file(new)
             moves.append((name, new, file))
-        self._rename((_folder(path), _folder(target)), moves)
+        self._rename((path, target), moves)
 
     def list(self, folder: str) -> list[str]:
         """Return the sorted names in `folder` (`""` is the root). Names of folders end with `/`."""
-        prefix = f"{folder}/" if folder else ""
-        found: dict[str, None] = {}
-        for name in self._names:
-            if name.startswith(prefix):
-                first, slash, _ = name[len(prefix) :].partition("/")
-                found[first + slash] = None
-        return sorted(found)
+        return self._names.listed(folder)
 
     def mark_dirty(self, path: str) -> None:
         """Let the next sync cover this file, its bytes and its name, although an earlier process wrote them."""
-        self._dirty_files[self._file(path)] = path
-        self._dirty_folders[_folder(path)] = None
+        self._file(path)
+        self._unsynced.add_file(path)
+        self._unsynced.add_name(path)
 
     def sync_all(self) -> None:
         """Make all writes of this process durable. Raises `SyncFailed`."""
-        if self._running is not None:
-            self._running.run()
-        running, self._running = self._running, None
-        self.begin_sync().run()
-        self._running = running
+        for running in self._running:
+            running.run()
+        sync = self.begin_sync()
+        self.end_sync(sync)
+        sync.run()
 
     # the server's calls
 
     @property
     def dirty(self) -> bool:
         """Whether this process has written anything that no sync has begun to cover."""
-        return bool(self._dirty_files or self._dirty_folders)
+        return bool(self._unsynced)
 
     def dirty_in(self, folder: str) -> bool:
         """The same for one top-level folder."""
-        return folder in self._dirty_folders or any(_within(folder, path) for path in self._dirty_files.values())
+        return self._unsynced.inside(folder)
 
-    def begin_sync(self, folder: str = "") -> Sync:
-        """Begin a sync of all writes until now, or of one top-level folder.
+    def dirty_outside(self, folder: str) -> bool:
+        """The same for everything except one top-level folder."""
+        return self._unsynced.outside(folder)
 
-        There can be only one sync until `end_sync`.
-        """
-        files = [file for file, path in self._dirty_files.items() if _within(folder, path)]
-        folders = [name for name in self._dirty_folders if not name or _within(folder, name)]
-        self._running = Sync(
-            self,
-            {file: file.flushed + len(file.pending) for file in files},
-            [renamed for renamed in self._pending_names if any(name in folders for name in renamed.folders)],
-        )
-        for file in files:
-            del self._dirty_files[file]
-        for name in folders:
-            del self._dirty_folders[name]
-        return self._running
+    def begin_sync(self, folder: str = "", *, without: str | None = None) -> Sync:
+        """Begin a sync of all writes until now, of one top-level folder, or of all `without` one."""
+        paths, folders = self._unsynced.take(folder, without)
+        files = [self._names[path] for path in paths]
+        renamed = {one.number: one for name in folders for one in self._pending_in.get(name, ())}
+        changes = {file: file.flushed + len(file.pending) for file in files}
+        self._running.append(Sync(self, changes, [renamed[at] for at in sorted(renamed)], len(paths) + len(folders)))
+        return self._running[-1]
 
-    def end_sync(self) -> None:
-        """End the running sync after it has succeeded or failed."""
-        self._running = None
+    def end_sync(self, sync: Sync | None = None) -> bool:
+        """End a sync, by default the newest, after it has succeeded or failed."""
+        self._running = self._running[:-1] if sync is None else [other for other in self._running if other is not sync]
+        return True
 
     def complete(self, sync: Sync) -> None:
         """Make the changes that a sync covers durable. Raises `SyncFailed`."""
@@ -297,6 +293,10 @@ class SimDisk:
         for renamed in sync.renamed:
             if renamed in self._pending_names:
                 del self._pending_names[renamed]
+                for folder in renamed.folders:
+                    del self._pending_in[folder][renamed]
+                    if not self._pending_in[folder]:
+                        del self._pending_in[folder]
                 renamed.apply(self._durable_names)
                 for _, name, file in renamed.moves:
                     if name is None:  # gone for good
@@ -304,9 +304,8 @@ class SimDisk:
 
     def close(self) -> None:
         """End the use of the disk by one process. The next process does not know which writes were not synced."""
-        self._dirty_files.clear()
-        self._dirty_folders.clear()
-        self._running = None
+        self._unsynced = Unsynced()
+        self._running = []
 
     # faults
 
@@ -330,7 +329,7 @@ class SimDisk:
             file.content = bytearray(file.durable)
             file.pending.clear()
         self._forget_changes()
-        self._names = names
+        self._names = Names(names)
         self._durable_names = dict(names)
         self._used = sum(len(file.content) for file in names.values())
 
@@ -371,7 +370,7 @@ class SimDisk:
     def wipe(self) -> None:
         """Replace the disk by an empty one."""
         self.number += 1
-        self._names.clear()
+        self._names = Names()
         self._durable_names.clear()
         self._forget_changes()
         self._used = 0
@@ -433,11 +432,16 @@ class SimDisk:
     def _change(self, path: str, file: _File, position: int, data: bytes | None) -> None:
         file.pending.append((position, data))
         self._pending_files[file] = None
-        self._dirty_files[file] = path
+        self._unsynced.add_file(path)
 
-    def _rename(self, folders: tuple[str, ...], moves: _Moves) -> None:
-        self._pending_names[_Renamed(folders, moves)] = None
-        self._dirty_folders.update(dict.fromkeys(folders))
+    def _rename(self, paths: tuple[str, ...], moves: _Moves) -> None:
+        """Note a change of the names `paths`, which moves these files."""
+        self._renames += 1
+        renamed = _Renamed(self._renames, tuple(dict.fromkeys(map(parent, paths))), moves)
+        self._pending_names[renamed] = None
+        for path in paths:
+            self._pending_in.setdefault(parent(path), {})[renamed] = None
+            self._unsynced.add_name(path)
 
     def _sync_files(self, files: dict[_File, int]) -> None:
         """Make the given number of changes of each file durable.
@@ -459,13 +463,10 @@ class SimDisk:
 
     def _forget_changes(self) -> None:
         self._pending_names.clear()
+        self._pending_in.clear()
         self._pending_files.clear()
         self._dropped.clear()
         self.close()
-
-
-def _folder(path: str) -> str:
-    return path.rpartition("/")[0]
 
 
 def _within(folder: str, path: str) -> bool:

@@ -24,6 +24,7 @@ from contextlib import suppress
 from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
 
+from tautolog.sim.disk import Sync
 from tautolog.sim.scheduler import MICROSECOND, SECOND
 from tautolog.sim.transport import Port, SimServer, SimTransport
 
@@ -365,7 +366,12 @@ class SimLoop(asyncio.AbstractEventLoop):
         return self.signals.pop(sig, None) is not None
 
     def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # noqa: ARG002  # there are no threads
-        """Call a function as in a thread. It takes as long as a sync of the machine's disk, and does not block the loop."""
+        """Call a function as in a thread. It takes as long as a sync of the machine's disk, and does not block the loop.
+
+        A sync of many files takes several times as long.
+        """
+        owner = getattr(func, "__self__", None)
+        rounds = owner.rounds if isinstance(owner, Sync) else 1
         future: SimFuture[T] = self.create_future()
 
         def work(_: None) -> None:
@@ -378,7 +384,7 @@ class SimLoop(asyncio.AbstractEventLoop):
             else:
                 future.set_result(result)
 
-        self.scheduler.after(self.machine.sync_ns, lambda _: self.call_now(work))
+        self.scheduler.after(rounds * self.machine.sync_ns, lambda _: self.call_now(work))
         return future
 
     def set_default_executor(self, executor: Any) -> None:

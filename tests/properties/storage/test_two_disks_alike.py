@@ -105,6 +105,8 @@ class TwoDisks(RuleBasedStateMachine):
         for path in ("top", "a/x", "b/x", "c/x", "a/mark", "c/mark"):
             self.both(lambda disk, path=path: disk.size(path))
         assert self.real.dirty or not self.simulated.dirty
+        assert self.real.dirty_in("a") or not self.simulated.dirty_in("a")
+        assert self.real.dirty_outside("a") or not self.simulated.dirty_outside("a")
 
     @invariant()
     def used_bytes_are_correct(self):

@@ -1,45 +1,49 @@
 """Bugs in the server (`tautolog.net`). The simulator runs the same server, so it must find them."""
 
+from collections import deque
+
 from tautolog.core.node import METADATA_FOLDER
 from tautolog.net.answers import PRODUCE, Answers, OpenRequest
 from tautolog.net.calls import Calls
 from tautolog.net.connection import Connection
 from tautolog.net.node import Driver
 from tautolog.net.receiving import ReceiveBuffer
-from tautolog.net.syncs import Syncs
+from tautolog.net.syncs import EVERYTHING, Syncs
 from tautolog.sim.disk import SimDisk
 
 from . import Bug
 
 
 def answers_do_not_wait_for_a_sync(patch):
-    patch.setattr(Syncs, "needed", lambda self, _folder: self._running)
+    real = Syncs.hold
+    patch.setattr(
+        Syncs, "hold", lambda self, effect, folder: self._data.begun > self._data.ended and real(self, effect, folder)
+    )
 
 
 def writes_during_a_sync_count_as_synced(patch):
     real = Syncs._end
 
-    def end(self, covered):
-        for held in self._held.values():
-            covered += held
-            held.clear()
-        real(self, covered)
+    def end(self, series):
+        if series is self._data:
+            self._held[EVERYTHING] = deque((0, 0, effect) for _, _, effect in self._held[EVERYTHING])
+        real(self, series)
 
     patch.setattr(Syncs, "_end", end)
 
 
 def failed_sync_counts_as_successful(patch):
-    def synced(self, covered, _done):
-        self._storage.end_sync()
+    def synced(self, series, sync, _done):
+        self._storage.end_sync(sync)
         if not self._closed:
-            self._end(covered)
+            self._end(series)
 
     patch.setattr(Syncs, "_synced", synced)
 
 
 def only_metadata_is_synced(patch):
     real = SimDisk.begin_sync
-    patch.setattr(SimDisk, "begin_sync", lambda self, _folder="": real(self, METADATA_FOLDER))
+    patch.setattr(SimDisk, "begin_sync", lambda self, _folder="", **_: real(self, METADATA_FOLDER))
 
 
 def answers_are_sent_out_of_order(patch):

@@ -41,7 +41,7 @@ async def step(server, *effects, writes=(DATA, METADATA)):
         (Fsync.NEVER, Durable.METADATA, METADATA_FOLDER),
         (Fsync.ALWAYS, Durable.NOTHING, None),
         (Fsync.ALWAYS, Durable.DATA, EVERYTHING),
-        (Fsync.ALWAYS, Durable.METADATA, EVERYTHING),
+        (Fsync.ALWAYS, Durable.METADATA, METADATA_FOLDER),
     ],
 )
 def test_effect_waits_for_its_sync(policy, after, folder):
@@ -52,7 +52,7 @@ def test_effect_waits_for_its_sync(policy, after, folder):
             if folder is not None:
                 await server.round()
                 assert server.said == []
-                assert server.disk.syncs == [folder]
+                assert server.disk.syncs == ([METADATA_FOLDER, EVERYTHING] if policy is Fsync.ALWAYS else [folder])
                 server.disk.open.set()
                 await until(lambda: server.said)
             assert server.said == [("info", "first"), ("info", "second")]
@@ -78,19 +78,36 @@ def test_mark_returns_after_a_sync_under_every_policy(policy, after):
     run(scenario())
 
 
-def test_durable_metadata_does_not_wait_for_a_data_sync():
+@pytest.mark.parametrize("policy", Fsync)
+def test_durable_metadata_does_not_wait_for_a_data_sync(policy):
     async def scenario():
-        async with SmallServer(fsync=Fsync.NEVER) as server:
+        async with SmallServer(fsync=policy) as server:
             server.disk.open.clear()
-            await step(server, Synced(1, Durable.DATA), writes=(DATA,))
-            await until(lambda: server.disk.syncs)
-            await step(server, Report("info", "a vote", Durable.METADATA), writes=(DATA,))
-            assert server.said == [("info", "a vote")]
-            await step(server, Report("info", "another", Durable.METADATA))
-            await server.round()
-            assert server.said == [("info", "a vote")]
+            server.disk.quick.add(METADATA_FOLDER)
+            await step(server, Synced(1, Durable.DATA))
+            await until(lambda: EVERYTHING in server.disk.syncs)
+            for count in (1, 2):
+                await step(server, Synced(2, Durable.DATA), Report("info", "a vote", Durable.METADATA))
+                await until(lambda count=count: len(server.said) == count)
+            assert server.disk.syncs.count(METADATA_FOLDER) == 3
+            assert server.node.durable_marks == []
             server.disk.open.set()
-            await until(lambda: len(server.said) == 2)
+            await until(lambda: server.node.durable_marks == [1, 2, 2])
+
+    run(scenario())
+
+
+def test_durable_data_includes_the_metadata():
+    async def scenario():
+        async with SmallServer(fsync=Fsync.ALWAYS) as server:
+            server.disk.open.clear()
+            server.disk.quick.add(EVERYTHING)
+            await step(server, Synced(1, Durable.DATA))
+            await step(server, writes=(DATA,))
+            await until(lambda: server.disk.syncs.count(EVERYTHING) == 2)
+            assert server.node.durable_marks == []
+            server.disk.open.set()
+            await until(lambda: server.node.durable_marks)
 
     run(scenario())
 

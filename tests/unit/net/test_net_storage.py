@@ -1,8 +1,11 @@
 """File storage: state after failed calls, files that a sync covers, and directories that are refused."""
 
 import contextlib
+import itertools
 import os
 import resource
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -14,6 +17,7 @@ from tautolog.net import directory
 from tautolog.net import storage as storage_module
 from tautolog.net.directory import Refused, claim, joined, kept_data, stopped_cleanly
 from tautolog.net.storage import FileStorage
+from tautolog.net.unsynced import SYNC_THREADS
 
 
 @pytest.fixture
@@ -224,7 +228,94 @@ def test_sync_of_one_folder_does_not_sync_others(storage, synced, tmp_path):
     assert storage.dirty
     synced.clear()
     storage.sync_all()
-    assert set(synced) == {str(tmp_path / name) for name in ("metal", "metal/0.log")}
+    assert set(synced) == {str(tmp_path / name) for name in ("", "metal", "metal/0.log")}
+
+
+@pytest.mark.parametrize("first", ["meta", "data"])
+def test_each_of_two_syncs_covers_the_name_of_its_new_folder(storage, synced, tmp_path, first):
+    storage.append("meta/0.log", b"x")
+    storage.append("data/0.log", b"x")
+    begin = {"meta": lambda: storage.begin_sync("meta"), "data": lambda: storage.begin_sync(without="meta")}
+    running = {name: begin[name]() for name in sorted(begin, key=first.__ne__)}
+    assert not storage.dirty
+    for name, sync in reversed(running.items()):
+        synced.clear()
+        sync.run()
+        assert storage.end_sync(sync)
+        assert set(synced) == {str(tmp_path / path) for path in ("", name, f"{name}/0.log")}
+
+
+def test_files_are_synced_at_the_same_time_and_another_sync_does_not_wait_for_them(tmp_path, monkeypatch):
+    storage = FileStorage(tmp_path)
+    all_busy, go_on = threading.Barrier(SYNC_THREADS + 1, timeout=20), threading.Event()
+
+    def fsync(_descriptor):
+        if threading.current_thread() is not threading.main_thread() and not go_on.is_set():
+            all_busy.wait()
+            assert go_on.wait(20)
+
+    monkeypatch.setattr(storage_module.os, "fsync", fsync)
+    for name in ("meta", *range(100)):
+        storage.append(f"{name}/0.log", b"x")
+    with ThreadPoolExecutor(1) as thread:
+        data = thread.submit(storage.begin_sync(without="meta").run)
+        all_busy.wait()
+        storage.begin_sync("meta").run()
+        go_on.set()
+        data.result()
+    storage.close()
+
+
+def test_failure_of_one_of_many_files_fails_the_sync(storage, monkeypatch):
+    calls = itertools.count()
+
+    def fsync(_descriptor):
+        if next(calls) == 17:
+            raise OSError(5, "Input/output error")
+
+    monkeypatch.setattr(storage_module.os, "fsync", fsync)
+    for index in range(30):
+        storage.append(f"t-{index}/0.log", b"x")
+    with pytest.raises(SyncFailed):
+        storage.sync_all()
+
+
+def test_running_sync_does_not_raise_the_number_of_descriptors(tmp_path):
+    def used():
+        return len(list(Path("/proc/self/fd").iterdir()))
+
+    before, storage = used(), FileStorage(tmp_path, descriptors=20)
+    for index in range(60):
+        storage.append(f"t-{index}/0.log", b"x")
+    sync = storage.begin_sync()
+    for index in range(60):
+        storage.remove(f"t-{index}/0.log")
+        storage.append(f"u-{index}/0.log", b"x")
+    assert used() - before <= 20
+    storage.end_sync(sync)
+    storage.close()
+
+
+def test_content_that_is_replaced_during_its_sync_becomes_durable(storage, synced, tmp_path):
+    """A voter answers after this sync. Its vote must be durable then, although it has written a later epoch."""
+    storage.replace("meta/state", b"vote")
+    sync = storage.begin_sync()
+    storage.replace("meta/state", b"later")
+    sync.run()
+    storage.end_sync(sync)
+    assert any("state~1~" in path for path in synced)
+    assert (tmp_path / "meta/state").read_bytes() == b"vote"
+    assert bytes(storage.read("meta/state", 0, 9)) == b"later"
+
+
+def test_end_of_a_sync_renames_a_limited_number_of_files_at_once(storage, tmp_path, monkeypatch):
+    monkeypatch.setattr(storage_module, "MOST_RENAMED", 2)
+    for name in "abcde":
+        storage.replace(name, b"x")
+    sync = storage.begin_sync()
+    sync.run()
+    assert [storage.end_sync(sync) for _ in range(3)] == [False, False, True]
+    assert sorted(path.name for path in tmp_path.iterdir()) == list("abcde")
 
 
 def test_writes_during_a_sync_need_another_sync(storage, synced, tmp_path):

@@ -73,6 +73,16 @@ class TestSync:
         disk.power_cut()
         assert disk.list("") == ["a/"]
 
+    @pytest.mark.parametrize("ends", ["a", "b"])
+    def test_two_syncs_end_independently(self, ends):
+        disk = SimDisk()
+        disk.append("a/x", b"1")
+        disk.append("b/x", b"1")
+        syncs = {"b": disk.begin_sync(without="a"), "a": disk.begin_sync("a")}
+        syncs[ends].run()
+        disk.power_cut()
+        assert disk.list("") == [f"{ends}/"]
+
     def test_covers_files_of_an_earlier_process_only_if_marked(self):
         disk = SimDisk()
         disk.append("a/x", b"1")
