@@ -62,17 +62,19 @@ class _Threads:
 
     def sync(self, targets: Iterable[_File | str]) -> None:
         """Sync open files, and files and folders by their full paths. Raises `SyncFailed`."""
-        left = deque(targets)
+        left = deque(enumerate(targets))
         helpers = [self._pool.submit(_sync_each, left) for _ in range(min(self._count, len(left) - 1))]
         try:
-            _sync_each(left)
+            failures = _sync_each(left)
         finally:
             # A helper that has not begun waits behind another sync. The others still use descriptors that the caller may close.
             helpers = [helper for helper in helpers if not helper.cancel()]
             if helpers:
                 wait(helpers)
         for helper in helpers:
-            helper.result()
+            failures |= helper.result()
+        if failures:
+            raise failures[min(failures)]  # not that of the fastest thread, so that the same fault has the same message
 
 
 class Sync:
@@ -266,8 +268,7 @@ class FileStorage:
             running.run()
         sync = self.begin_sync()
         sync.run()
-        while not self.end_sync(sync):
-            pass
+        self.end_sync()
 
     def begin_sync(self, folder: str = "", *, without: str | None = None) -> Sync:
         """Begin a sync of all writes until now, of one top-level folder, or of all `without` one."""
@@ -295,9 +296,14 @@ class FileStorage:
         return sync
 
     def end_sync(self, sync: Sync | None = None) -> bool:
-        """End a sync, by default the newest, after it has succeeded or failed. Return whether that is done; if not, call it again."""
+        """End a sync after it has succeeded or failed. Return whether that is done; if not, call it again.
+
+        Without an argument, it ends the newest sync completely.
+        """
         if sync is None:
-            return not self._running or self.end_sync(self._running[-1])
+            while self._running and not self.end_sync(self._running[-1]):
+                pass
+            return True
         while sync.files:
             file = sync.files.pop()
             file.pins -= 1
@@ -446,17 +452,20 @@ def _finish_replacements(root: Path, threads: _Threads) -> None:
     threads.sync({str(folder) for folder, _, _ in found})
 
 
-def _sync_each(left: deque[_File | str]) -> None:
-    """Sync files until none is left. Several threads may do this with the same queue."""
+def _sync_each(left: deque[tuple[int, _File | str]]) -> dict[int, SyncFailed]:
+    """Sync numbered files until none is left, or return the first failure. Several threads may do this with the same queue."""
     while True:
         try:
-            target = left.popleft()
+            number, target = left.popleft()
         except IndexError:
-            return
-        if isinstance(target, str):
-            _sync_path(target)
-        else:
-            _sync_descriptor(target.descriptor, target.path)
+            return {}
+        try:
+            if isinstance(target, str):
+                _sync_path(target)
+            else:
+                _sync_descriptor(target.descriptor, target.path)
+        except SyncFailed as failure:
+            return {number: failure}
 
 
 def _sync_path(path: str) -> None:
