@@ -26,6 +26,9 @@ from tautolog.core.runtime import LocalToken, Runtime, Then
 from tautolog.core.timers import Action, Timer
 
 CHANNEL: Final = "controller"
+FORWARDED: Final = "forwarded"
+"""Requests of clients have their own connection, because a client chooses their size and their number."""
+_FINAL: Final = frozenset({FailureKind.UNSUPPORTED, FailureKind.TOO_LARGE})
 DESCRIBE_QUORUM: Final = 55, (2, 2)
 _PARTITION: Final = DescribeQuorumRequestPartitionData(0)
 RETRY_MS: Final = 20
@@ -56,17 +59,19 @@ class ControllerChannel:
         *,
         timeout_ms: int = TIMEOUT_MS,
         client: Peer | None = None,
+        channel: str = CHANNEL,
     ) -> None:
         """Send a request. `then` gets the answer, or a failure after `timeout_ms`.
 
         `client` is the sender of a forwarded request.
         """
         deadline_ms = self._runtime.now.monotonic_ms + timeout_ms
-        self._try(deadline_ms, key, versions, body, client, then)
+        self._try(deadline_ms, channel if client in {None, ITSELF} else FORWARDED, key, versions, body, client, then)
 
     def _try(
         self,
         deadline_ms: int,
+        channel: str,
         key: int,
         versions: tuple[int, int],
         body: Message,
@@ -78,11 +83,11 @@ class ControllerChannel:
         if left_ms <= 0:
             then(Failure(FailureKind.TIMED_OUT, "there is no active controller"))
             return
-        again = partial(self._try, deadline_ms, key, versions, body, client, then)
+        again = partial(self._try, deadline_ms, channel, key, versions, body, client, then)
 
         def outcome(result: Outcome) -> None:
             if (isinstance(result, Answer) and not _elsewhere(result.message)) or (
-                isinstance(result, Failure) and result.kind is FailureKind.UNSUPPORTED
+                isinstance(result, Failure) and result.kind in _FINAL
             ):
                 then(result)
             else:
@@ -97,7 +102,7 @@ class ControllerChannel:
             return
         timeout_ms = min(left_ms, TRY_MS)
         runtime.call(
-            address, CHANNEL, key, versions, body, outcome, timeout_ms=timeout_ms, after=Durable.NOTHING, client=client
+            address, channel, key, versions, body, outcome, timeout_ms=timeout_ms, after=Durable.NOTHING, client=client
         )
 
     def _later(self, again: Action) -> None:

@@ -17,6 +17,7 @@ from typing import Final, cast
 
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.control import HEARTBEATS
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
 from tautolog.core.messages.broker_registration import (
@@ -87,7 +88,7 @@ class Lifecycle:
             log_dirs=[self._directory_id],
             previous_broker_epoch=self._previous_epoch(),
         )
-        self._channel.send(*REGISTRATION, body, self._registered)
+        self._channel.send(*REGISTRATION, body, self._registered, channel=HEARTBEATS)
 
     def reload(self) -> None:
         """Continue after an exception, which may have left this broker without a next heartbeat."""
@@ -161,7 +162,9 @@ class Lifecycle:
             self._node_id, self.epoch, self._metadata.end_offset - 1, want_fence=False, want_shut_down=stopping
         )
         interval_ms = self._interval_ms()
-        self._channel.send(*HEARTBEAT, body, partial(self._beaten, self.epoch), timeout_ms=max(interval_ms, 1000))
+        self._channel.send(
+            *HEARTBEAT, body, partial(self._beaten, self.epoch), timeout_ms=max(interval_ms, 1000), channel=HEARTBEATS
+        )
 
     def _beaten(self, epoch: int, outcome: Outcome) -> None:
         if epoch != self.epoch:

@@ -58,6 +58,10 @@ class OpenRequest:
             self.timing.answer(sum(map(len, self.answer_bytes)))
         self.connection.answered()
 
+    def abandon(self) -> None:
+        """A bug has interrupted the answer."""
+        self.connection.abandon()
+
     def encode(self, message: Any) -> list[Buffer]:
         """Encode the answer."""
         return encode_response(self.key, self.version, self.correlation_id, message)

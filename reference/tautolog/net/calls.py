@@ -3,8 +3,8 @@
 Calls to one address with the same channel share a connection, and get their answers in order. The first call opens the connection.
 The first request on it is ApiVersions, which returns the supported versions of the other side. A login follows, if the listener
 needs one. When a connection ends, all calls on
-it fail, and the next call opens a new connection. A call without an answer in time closes the connection, because the answers to
-later calls would be late too.
+it fail, and the next call opens a new connection. A call fails when no byte has moved for its timeout. That closes the connection,
+because the answers to later calls would be late too.
 
 Calls are not retried here: only the node knows whether that is safe. The node gets an outcome in a later step, never during
 `Calls.send`.
@@ -20,7 +20,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
-from tautolog.core.errors import InvariantBroken, ProtocolError
+from tautolog.core.errors import ProtocolError
 from tautolog.core.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tautolog.core.node import Answer, Call, Failure, FailureKind, Outcome
 from tautolog.core.security.scram import LoginError
@@ -29,9 +29,11 @@ from tautolog.net.node import Say
 from tautolog.net.security.client import ClientSecurity, Requests
 from tautolog.net.security.tls import explain
 from tautolog.wire.codec import API_VERSIONS, decode_response, encode_request
-from tautolog.wire.frames import split
+from tautolog.wire.frames import MAX_FRAME, SIZE_BYTES, split
 
 LARGEST_ANSWER: Final = 0x4000_0000
+LARGEST_FORWARDED: Final = 16 << 20
+"""The limit for the request of a client: twice the largest batch of metadata. Other calls have the limit of the listener."""
 MOST_REFUSALS: Final = 10
 """So many connections to an address may end without an answered call. A crash ends a few, and the next call must notice it at once."""
 REFUSED_PAUSE_S: Final = 1.0
@@ -55,6 +57,8 @@ class Calls:
     def __init__(self, answered: Callable[[int, Outcome], None], secured: Secured | None = None) -> None:
         self.answered = answered
         self.secured = secured
+        self.contain: Callable[[str, Exception], None] = lambda _what, _error: None
+        """Reports a bug that has ended one call."""
         self.problems: dict[tuple[str, int], str] = {}
         """The last logged problem with TLS or the login, for each address."""
         self.refusals: dict[tuple[str, int], tuple[int, float]] = {}
@@ -89,13 +93,16 @@ class Calls:
 class _Pending:
     """A request without an outcome. `finish` is called once with the outcome."""
 
-    __slots__ = ("call", "finish", "number", "open", "timer", "version")
+    __slots__ = ("call", "finish", "large", "last_byte", "number", "open", "timer", "version")
 
     def __init__(self, call: Call, finish: Callable[[Outcome], None]) -> None:
         self.call = call
         self.finish = finish
         self.timer: asyncio.TimerHandle | None = None
         self.open = True
+        self.large = False
+        """Whether the socket could not take the whole request at once. It ends at `last_byte` of the connection."""
+        self.last_byte = 0
         self.number = self.version = 0  # `number` is the correlation id; both are set when the request is sent
 
     def end(self, outcome: Outcome) -> None:
@@ -118,7 +125,8 @@ class _Channel(asyncio.Protocol):
         self._known: dict[int, Versions] | None = None  # API key -> the versions that the other side supports
         self._unsent: list[_Pending] = []
         self._sent: deque[_Pending] = deque()
-        self._requests = 0
+        self._requests = self._written = 0
+        self._received_s = 0.0
         self._closed = self._accepted = False
         self._security = None if calls.secured is None else calls.secured.client()
         self._connecting = calls.loop.create_task(self._connect())
@@ -126,11 +134,11 @@ class _Channel(asyncio.Protocol):
     def send(self, call: Call) -> None:
         """Send a request as soon as the versions are known."""
         pending = _Pending(call, lambda outcome: self._calls.answered(call.number, outcome))
-        pending.timer = self._calls.loop.call_later(call.timeout_ms / 1000, self._time_out, pending)
         if self._known is None:
             self._unsent.append(pending)
         else:
             self._request(pending, self._known)
+        self._expect(pending, call.timeout_ms / 1000)
 
     def end(self, failure: Failure) -> None:
         """Close the connection. All calls on it fail."""
@@ -141,7 +149,21 @@ class _Channel(asyncio.Protocol):
         for one in pending:
             one.end(failure)
 
-    def _time_out(self, pending: _Pending) -> None:
+    def _expect(self, pending: _Pending, delay_s: float) -> None:
+        pending.timer = self._calls.loop.call_later(delay_s, self._time_out, pending, self._taken())
+
+    def _taken(self) -> int:
+        """The number of bytes that the socket has taken."""
+        return 0 if self._transport is None else self._written - self._transport.get_write_buffer_size()
+
+    def _time_out(self, pending: _Pending, taken: int) -> None:
+        """End the connection, unless bytes have moved. The socket had `taken` bytes when this timer was set."""
+        timeout_s = pending.call.timeout_ms / 1000
+        leaves = pending.large and taken < min(self._taken(), pending.last_byte)
+        left_s = timeout_s if leaves else self._received_s + timeout_s - self._calls.loop.time()
+        if leaves or (self._received_s and left_s > 0.001):
+            self._expect(pending, left_s)
+            return
         self._close()
         pending.end(Failure(FailureKind.TIMED_OUT, f"no answer within {pending.call.timeout_ms} ms"))
         self.end(Failure(FailureKind.RESET, "the connection was closed because another call on it timed out"))
@@ -155,6 +177,10 @@ class _Channel(asyncio.Protocol):
                 self._connecting.cancel()
             else:
                 self._transport.abort()
+
+    def abandon(self) -> None:
+        """A bug has interrupted a callback of this connection."""
+        self._calls.loop.call_soon(self.end, Failure(FailureKind.RESET, "the connection was closed because of a bug"))
 
     # the connection
 
@@ -196,6 +222,8 @@ class _Channel(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Pass each complete answer to the node."""
+        if self._known is not None:
+            self._received_s = self._calls.loop.time()
         try:
             for frame in self._frames.take(data):
                 if self._closed:
@@ -229,15 +257,24 @@ class _Channel(asyncio.Protocol):
         self._requests += 1
         pending.number = self._requests
         pending.version = version
-        self._sent.append(pending)
         try:
             if call.client is None:
                 frame = encode_request(call.key, version, pending.number, call.channel, call.body)
             else:
                 frame = encode_request(ENVELOPE, 0, pending.number, call.channel, wrap(call, version))
-        except ProtocolError as error:
-            raise InvariantBroken(f"a call that cannot be written: {error}") from error
+        except Exception as error:  # noqa: BLE001  # it ends only this call
+            self._calls.loop.call_soon(pending.end, Failure(FailureKind.UNSUPPORTED, f"it cannot be written: {error}"))
+            self._calls.loop.call_soon(self._calls.contain, f"a call with API key {call.key}", error)
+            return
+        size, most = sum(map(len, frame)), MAX_FRAME if call.client is None else LARGEST_FORWARDED
+        if size - SIZE_BYTES > most:  # the other side would close the connection, and with it end other calls
+            text = f"a request of {size} bytes cannot be sent to another node, the limit is {most}"
+            self._calls.loop.call_soon(pending.end, Failure(FailureKind.TOO_LARGE, text))
+            return
+        self._sent.append(pending)
         self._transport.writelines(frame)
+        pending.last_byte = self._written = self._written + size
+        pending.large = self._transport.get_write_buffer_size() > 0
 
     def _answer(self, frame: memoryview) -> None:
         """Handle an answer. It must belong to the oldest request."""

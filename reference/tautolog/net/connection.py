@@ -29,7 +29,7 @@ from tautolog.core.ports import Instant
 from tautolog.net.answers import Answers, OpenRequest, Throttled, UnknownVersion
 from tautolog.net.meter import Sample
 from tautolog.net.receiving import ReceiveBuffer
-from tautolog.wire.codec import decode_request
+from tautolog.wire.codec import API_VERSIONS, decode_request
 from tautolog.wire.frames import SIZE_BYTES
 
 if TYPE_CHECKING:
@@ -75,6 +75,7 @@ class Connection(asyncio.BufferedProtocol):
         "_turn_due",
         "_unsent",
         "blocked_ms",
+        "last_key",
         "last_ms",
         "peer",
     )
@@ -92,6 +93,8 @@ class Connection(asyncio.BufferedProtocol):
         self._turn_due = False
         self._unsent = 0
         self.peer = Peer(0, "")
+        self.last_key = API_VERSIONS
+        """The API key of the last request. Any peer may send ApiVersions, even without a login."""
         self.last_ms = 0
         """The time of the last received bytes or the last answer."""
         self.blocked_ms: int | None = None
@@ -180,6 +183,10 @@ class Connection(asyncio.BufferedProtocol):
         self._state = State.CLOSED
         self._count_unsent(0)
         self._transport.abort()
+
+    def abandon(self) -> None:
+        """A bug has interrupted a callback of this connection."""
+        self.abort()
 
     def stop(self) -> None:
         """Serve no more requests. Answers are still sent."""
@@ -311,6 +318,7 @@ class Connection(asyncio.BufferedProtocol):
         limits = self._listener.client_limits
         began = limits.clock() if limits and limits.has_quotas() else None
         key, version, correlation_id, client_id, body = decode_request(frame)
+        self.last_key = key
         kind = OpenRequest
         if began is not None and limits and (wait_ms := limits.wait_ms(now, self.peer, client_id)):
             kind = Throttled

@@ -78,6 +78,10 @@ class _Token:
         """The node has created the answer, which waits for a sync."""
         self._outer.decide()
 
+    def abandon(self) -> None:
+        """A bug has interrupted the answer. After a closed connection, the other node would send the request again."""
+        self._outer.answer(EnvelopeResponse(None, ErrorCode.UNKNOWN_SERVER_ERROR))
+
     def answer(self, message: Any) -> None:
         """Send the answer."""
         if isinstance(message, ErrorCode):

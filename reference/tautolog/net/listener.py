@@ -1,6 +1,6 @@
 """One listener: its connections, their limits and back-pressure, and its clean stop.
 
-A server may have several listeners. The listeners for clients share their limits of connections, and the listener for nodes has none. A
+A server may have several listeners. The listeners for clients share their limits of connections, and the listener for nodes has its own. A
 listener closes connections above a limit, idle connections, and connections of peers that do not read their answers.
 """
 
@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
-from tautolog.core.node import Peer
+from tautolog.core.node import CONTROLLERS, Peer
 from tautolog.core.security import audit
 from tautolog.net.client_limits import ClientLimits
 from tautolog.net.connection import LINGER_MS, Connection
 from tautolog.net.node import Driver
 from tautolog.net.receiving import SHARED_BYTES
+from tautolog.wire.codec import API_VERSIONS
 
 SMALL_FETCHES_ABOVE: Final = 48 * 1024 * 1024
 """If more bytes wait for the sockets of all connections, fetches return less."""
@@ -35,6 +37,8 @@ class Limits(NamedTuple):
     connections_max_idle_ms: int = 600_000
     of_clients: ClientLimits | None = None
     """The limits that all listeners for clients share."""
+    of_nodes: int | None = None
+    """The file descriptors of the listener for nodes."""
 
 
 Accept = Callable[[Callable[[], Connection]], Awaitable[asyncio.AbstractServer]]
@@ -61,6 +65,7 @@ class Listener:
         self._unsent = 0
         self._waiting: dict[Connection, None] = {}
         self._limits = limits
+        self._newest: OrderedDict[Connection, None] = OrderedDict()
         self._connections: dict[int, Connection] = {}
         self._server: asyncio.AbstractServer | None = None
         self._next_sweep: asyncio.TimerHandle | None = None
@@ -121,10 +126,23 @@ class Listener:
         if self.client_limits is not None and (limit := self.client_limits.admit(self.now(), connection.peer)):
             self.say(audit.AUDIT, audit.line("connection-refused", connection.peer, limit=limit))
             connection.close()
+        if self._limits.of_nodes is not None:
+            self._newest[connection] = None
+            if len(self._connections) > self._limits.of_nodes:
+                self._make_room()
+
+    def _make_room(self) -> None:
+        """End the oldest connection that has sent no real request, which may be the new one. So idle peers cannot keep a node out."""
+        while self._newest:
+            connection, _ = self._newest.popitem(last=False)
+            if connection.last_key == API_VERSIONS:
+                connection.abort()
+                return
 
     def disconnected(self, connection: Connection) -> None:
         """Remove a connection that has ended."""
         self._waiting.pop(connection, None)
+        self._newest.pop(connection, None)
         if self.client_limits is not None:
             self.client_limits.release(connection.peer)
         if self._connections.pop(connection.peer.connection, None) is not None:
@@ -134,6 +152,8 @@ class Listener:
 
     def unsent_changed(self, difference: int) -> None:
         """Add `difference` to the number of bytes that wait for the sockets."""
+        if self.name == CONTROLLERS:  # fetches of the metadata log must not wait, and each node has few requests open
+            return
         self._unsent += difference
         self.small_fetches = self._unsent > SMALL_FETCHES_ABOVE
         self.no_fetches = self._unsent > NO_FETCHES_ABOVE

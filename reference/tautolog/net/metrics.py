@@ -114,6 +114,14 @@ class Metrics:
         yield Family("kafka_network_requestmetrics_totaltimems", "Milliseconds until the answer.", ["request"], rows)
 
     def _replicas(self) -> Iterator[Family]:
+        yield _single(
+            "tautolog_contained_exceptions_total", "Bugs that ended a request or a task.", self._driver.contained
+        )
+        yield _single(
+            "tautolog_set_aside_partitions",
+            "Partitions set aside after a failure.",
+            len(self._broker.replicas.set_aside),
+        )
         held = self._broker.replicas.partitions.values()
         led = [partition for partition in held if partition.leads]
         behind = [partition for partition in led if len(partition.isr) < len(partition.replicas)]

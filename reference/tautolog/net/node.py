@@ -3,8 +3,9 @@
 Every input is one step of the node. After a step, each effect is carried out at once, or waits for a sync. This depends on its
 `after` (`tautolog.core.node.Durable`) and on the option `--fsync` (`Fsync`). Effects with the same `after` keep their order.
 
-An exception from the node is a bug in Tautolog. After a failed sync the content of the disk is unknown. Both stop the node: it gets
-no more input, and its effects are dropped.
+The core contains the exceptions that it can survive, so one that leaves a step stops the node. So does a failed sync, because the
+content of the disk is unknown then. A stopped node gets no more input, and its effects are dropped. An exception of a connection or an
+encoder ends only that connection (`isolate`).
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from tautolog.core.node import (
     Request,
     Synced,
 )
-from tautolog.core.ports import Instant, StorageError
+from tautolog.core.ports import Instant, StorageError, SyncFailed
 from tautolog.net.envelopes import ENVELOPE, opened
 from tautolog.net.meter import Meter
 from tautolog.net.syncs import EVERYTHING, SyncedStorage, Syncs
@@ -81,6 +82,9 @@ class ServedNode(Protocol):
         """Close the storage cleanly."""
 
 
+LOG_BUG_AGAIN_MS = 60_000
+"""A client may trigger a bug again and again. The log gets one line for each place in the code in this time."""
+
 Now = Callable[[], Instant]
 Say = Callable[[str, str], None]
 
@@ -116,6 +120,10 @@ class Driver:
         """If there is a meter, the connections pass their requests to it, and it calls `receive`."""
         self.stops_on_bugs = False
         """Whether a contained exception stops the node, too, so that no test or simulation can miss it."""
+        self.contained = 0
+        """The number of contained exceptions."""
+        self._logged: dict[tuple[str, int], tuple[int, int]] = {}
+        """For each file and line with a bug: the time of its last log line, and its exceptions since then."""
         self._node = node
         self._storage = storage
         self._fsync = fsync
@@ -154,7 +162,10 @@ class Driver:
                 effect = outbox[0]
                 if type(effect) is Reply and effect.after is not Durable.METADATA:  # the most frequent case
                     outbox.clear()
-                    effect.token.answer(effect.message)
+                    try:
+                        effect.token.answer(effect.message)
+                    except Exception as error:  # noqa: BLE001  # as in `_release`
+                        self.isolate(error)
                     return
             if outbox:
                 self._take_effects()
@@ -198,8 +209,33 @@ class Driver:
         if self.stops_on_bugs:
             self.fail(error)
             return
+        self.contained += 1
+        places = [(frame.f_code.co_filename, line) for frame, line in traceback.walk_tb(error.__traceback__)]
+        place, now_ms = places[-1] if places else (what, 0), self.now().monotonic_ms
+        logged_ms, since = self._logged.get(place, (now_ms - LOG_BUG_AGAIN_MS, 0))
+        if now_ms - logged_ms < LOG_BUG_AGAIN_MS:
+            self._logged[place] = logged_ms, since + 1
+            return
+        self._logged[place] = now_ms, 0
+        more = f" ({since} earlier failures at this place were not logged)" if since else ""
         trace = "".join(traceback.format_exception(error))
-        self.say("error", f"{what} failed because of a bug in Tautolog; the node continues\n{trace}")
+        self.say("error", f"{what} failed because of a bug in Tautolog; the node continues{more}\n{trace}")
+
+    def isolate(self, error: BaseException) -> None:
+        """End the connection or the request whose code has raised an exception. If there is none, stop the node.
+
+        The traceback names it: it is the outermost object with a method `abandon`. So one rule covers all callbacks of all kinds of
+        connections, and a request without an exception pays nothing.
+        """
+        owners = [frame.f_locals.get("self") for frame, _ in traceback.walk_tb(error.__traceback__)]
+        abandon = next((found for owner in owners if (found := getattr(owner, "abandon", None))), None)
+        if abandon is None or not isinstance(error, Exception) or isinstance(error, (InvariantBroken, SyncFailed)):
+            self.fail(error)
+            return
+        abandon()
+        self.contain("a connection", error)
+        if not self._stopped:
+            self.settle()
 
     def leave(self) -> None:
         """Let other nodes take over from this one. `left` is called when the node can stop."""
@@ -283,7 +319,10 @@ class Driver:
         already = bool(marks)
         for effect in effects:
             if type(effect) is Reply:
-                effect.token.answer(effect.message)
+                try:
+                    effect.token.answer(effect.message)
+                except Exception as error:  # noqa: BLE001  # the other effects must still be carried out
+                    self.isolate(error)
             elif type(effect) is Report:
                 self.say(effect.level, effect.text)
             elif type(effect) is Call:

@@ -70,6 +70,7 @@ class Server:
             node, storage, fsync=fsync, interval_ms=fsync_interval_ms, now=now, say=say, failed=self._fail
         )
         self._calls = Calls(self._driver.answered, secured)
+        self._calls.contain = self._driver.contain
         self._driver.disconnect = self._disconnect
         self._driver.mute = self._mute
         self._driver.call = self._calls.send
@@ -164,10 +165,10 @@ class Server:
         self._listeners[peer.listener][0].mute(peer, milliseconds)
 
     def _on_exception(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """Handle an uncaught exception. An `OSError` belongs to a socket. Any other exception is a bug, and stops the node."""
+        """Handle an uncaught exception. An `OSError` belongs to a socket. Any other exception is a bug."""
         error = context.get("exception")
         if isinstance(error, BaseException) and not isinstance(error, OSError):
-            self._driver.fail(error)
+            self._driver.isolate(error)
         else:
             self._say("warning", f"{context.get('message')}: {error}")
 

@@ -120,9 +120,7 @@ class _Decoder:
         else:
             least = 1 if self.flexible else 2
         line(inner, f"if n * {max(least, 1)} > end - o: raise too_many(n, end - o)", path)
-        if self.bounded:
-            line(inner, "room -= n", path)
-            line(inner, "if room < 0: raise above_limit(-room)", path)
+        self.count(inner, path)
         if field.type in FORMATS and field.type != "uuid":
             line(inner, f'{target} = list(unpack_from(f">{{n}}{FORMATS[field.type]}", b, o)); o += n * {least}', path)
         else:
@@ -136,6 +134,12 @@ class _Decoder:
                 self.flush(inner + 1)
                 line(inner + 1, f"a{depth}(w)", path)
         self.null(target, indent, path, nullable=self.version in field.nullable)
+
+    def count(self, indent: int, path: str) -> None:
+        """Count `n` elements or tagged fields for the limit of a request."""
+        if self.bounded:
+            self.source.line(indent, "room -= n", path)
+            self.source.line(indent, "if room < 0: raise above_limit(-room)", path)
 
     def length(self, fmt: str, rare: str, indent: int, path: str) -> None:
         """Read a length into `n`. In the flexible encoding it is the length plus one."""
@@ -162,12 +166,14 @@ class _Decoder:
         if not tags:
             line(indent, "if n:", where)
             line(indent + 1, "if n > 127: n, o = read_varint(b, o - 1)", where)
+            self.count(indent + 1, where)
             line(indent + 1, "o = skip_tags(b, o, n)", where)
             return
         inner = indent + 2
         tag, size, start = f"t{depth}", f"s{depth}", f"p{depth}"
         line(indent, "if n:", where)
         line(indent + 1, "if n > 127: n, o = read_varint(b, o - 1)", where)
+        self.count(indent + 1, where)
         line(indent + 1, "for _ in range(n):", where)
         line(inner, f"{tag}, o = read_varint(b, o)", where)
         line(inner, f"{size}, o = read_varint(b, o)", where)

@@ -11,7 +11,7 @@ import struct
 from collections.abc import Callable
 from typing import Any, Final
 
-from tautolog.wire.primitives import MAX_STRING, Malformed
+from tautolog.wire.primitives import LARGEST_ANSWER, MAX_STRING, Malformed
 from tautolog.wire.schema import Field, Message
 from tautolog.wire.source import FORMATS, Fields, Source, present, tagged
 
@@ -43,6 +43,8 @@ class _Encoder:
         self.flexible = version in message.flexible
         self.source = Source(api, "def encode(m0, out, chunks):", FAILURES, "0")
         self.source.names["SEPARATE"] = SEPARATE
+        self.source.names["Malformed"] = Malformed
+        self.bounded = message.kind == "response"
         self.out = "out"
         self.run: list[tuple[str, str, str]] = []  # expression, format, path
         self.structure(message.fields, 0, 1, "")
@@ -120,6 +122,7 @@ class _Encoder:
         if field.is_struct:
             line(inner, f"for m{depth + 1} in {items}:", path)
             at = len(self.source.lines)
+            self.check_size(inner + 1, path)
             self.structure(field.fields, depth + 1, inner + 1, path)
             if len(self.source.lines) == at:
                 line(inner + 1, "pass", path)
@@ -127,8 +130,15 @@ class _Encoder:
             line(inner, f'{self.out} += pack(f">{{len({items})}}{FORMATS[field.type]}", *{items})', path)
         else:
             line(inner, f"for w in {items}:", path)
+            self.check_size(inner + 1, path)
             self.primitive(field.type, "w", inner + 1, path, nullable=False)
             self.flush(inner + 1)
+
+    def check_size(self, indent: int, path: str) -> None:
+        """Stop an answer that grows above its limit. A small request can name a large thing many times."""
+        if self.bounded:
+            error = f"the answer has more than {LARGEST_ANSWER} bytes"
+            self.source.line(indent, f"if len({self.out}) > {LARGEST_ANSWER}: raise Malformed({error!r})", path)
 
     def length(self, name: str, fmt: str, rare: str, indent: int, path: str) -> None:
         """Write the length of `name`. In the flexible encoding it is the length plus one."""

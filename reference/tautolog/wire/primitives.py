@@ -24,6 +24,12 @@ memory. A request for all partitions of a large cluster has far fewer elements.
 """
 
 
+MOST_TAGS = 1000
+"""The maximum number of tagged fields of one structure. In a request they also count as elements."""
+LARGEST_ANSWER = 100 << 20
+"""The maximum size of an answer in bytes, without its large record sets, which are not copied."""
+
+
 class Malformed(Exception):  # noqa: N818  # the codec converts it to a ProtocolError
     """The reason why bytes cannot be decoded, or why a message cannot be encoded in its version."""
 
@@ -80,6 +86,8 @@ def skip_tags(data: memoryview, position: int, count: int) -> int:
 
     `count` may be wrong. Each field has two bytes or more, so the loop ends at the end of the frame at the latest.
     """
+    if count > MOST_TAGS:
+        raise too_many_tags(count)
     end = len(data)
     for _ in range(count):
         _, position = read_varint(data, position)
@@ -103,6 +111,11 @@ def too_many(count: int, left: int) -> Malformed:
 def above_limit(count: int) -> Malformed:
     """The error for a request with more than `MOST_ELEMENTS` elements."""
     return Malformed(f"{count} elements more than a request may have, which is {MOST_ELEMENTS} in all its arrays")
+
+
+def too_many_tags(count: int) -> Malformed:
+    """The error for a structure with more than `MOST_TAGS` tagged fields."""
+    return Malformed(f"{count} tagged fields announced, the limit is {MOST_TAGS}")
 
 
 def bad_length(length: int) -> Malformed:

@@ -164,16 +164,51 @@ def test_invalid_envelope_closes_the_connection(run):
     run(scenario())
 
 
-def test_call_that_cannot_be_encoded_stops_the_node():
+def test_call_that_cannot_be_sent_fails_alone(run):
     async def scenario():
-        async with SmallServer() as other, SmallServer() as one:
-            body = HeartbeatRequest(generation_id=1 << 40)
-            call = Call(5, other.addresses["PLAINTEXT"], "beats", HEARTBEAT, (0, 4), body, 10_000)
-            one.node.actions.append(lambda: one.node.outbox.append(call))
-            await one.round()
-            assert "cannot write" in str(await one.running)
+        async with SmallServer(listeners={CONTROLLERS: Limits()}) as server:
+            caller = Caller(server.addresses[CONTROLLERS])
+            caller.calls.contain = Mock()
+            invalid = caller.heartbeat(1 << 40)
+            large = caller.call(EnvelopeRequest(bytes(17 << 20)), key=ENVELOPE, client=Peer(7, "/10.1.2.3"))
+            assert (await caller.outcome(caller.heartbeat(3))).message.error_code == 3
+            assert caller.outcomes[invalid].kind is FailureKind.UNSUPPORTED
+            assert caller.outcomes[large].kind is FailureKind.TOO_LARGE
+            assert (caller.calls.contain.call_count, server.node.gone) == (1, [])
+            caller.calls.close()
 
-    asyncio.run(asyncio.wait_for(scenario(), 20))
+    run(scenario())
+
+
+@pytest.mark.parametrize("place", ["answers.encode_response", "connection.decode_request"])
+def test_bug_in_a_codec_ends_only_its_connection_and_is_logged_once(run, monkeypatch, place):
+    async def scenario():
+        async with SmallServer() as server:
+            with monkeypatch.context() as patch:
+                patch.setattr(f"tautolog.net.{place}", lambda *_: 1 // 0)
+                caller = Caller(server.addresses["PLAINTEXT"])
+                for _ in range(3):
+                    assert (await caller.outcome(caller.heartbeat(1))).kind is FailureKind.RESET
+            assert (await caller.outcome(caller.heartbeat(3))).message.error_code == 3
+            assert (server.server.driver.contained, [level for level, _ in server.said]) == (3, ["error"])
+            caller.calls.close()
+
+    run(scenario())
+
+
+def test_idle_connections_make_room_for_a_node(run):
+    async def scenario():
+        async with SmallServer(listeners={CONTROLLERS: Limits(of_nodes=3)}) as server:
+            caller = Caller(server.addresses[CONTROLLERS])
+            await caller.outcome(caller.heartbeat(1))
+            for _ in range(10):
+                await server.client(CONTROLLERS)
+            assert (await caller.outcome(caller.heartbeat(2, channel="new"))).message.error_code == 2
+            await until(lambda: len(server.node.gone) == 9)
+            assert server.node.senders[0] not in server.node.gone
+            caller.calls.close()
+
+    run(scenario())
 
 
 def test_refused_connection_and_unknown_host(run):

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final, cast
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
+from tautolog.core.errors import ErrorCode, InvariantBroken
 from tautolog.core.messages.fetch import (
     FetchPartition,
     FetchRequest,
@@ -27,7 +27,7 @@ from tautolog.core.messages.fetch import ReplicaState as Replica
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import CONTROLLERS, Durable, Failure, FailureKind, Outcome
 from tautolog.core.partition.partition import Partition
-from tautolog.core.ports import StorageError
+from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.core.protections import Protection
 from tautolog.core.records.batch import parse
 from tautolog.core.records.errors import RecordsError
@@ -117,6 +117,10 @@ class Fetcher:
         if self._session_epoch == 0:
             self._changed = dict.fromkeys(self._partitions)
             self._forgotten.clear()
+        if any(self._partitions[key].flushing for key in self._changed):
+            # The offset of a fetch tells the leader that these records are safe (`flush.messages`).
+            self._runtime.when_durable(self._fetch, Durable.DATA)
+            return
         wait_ms = self._config.get_int("replica.fetch.wait.max.ms")
         body = FetchRequest(
             replica_state=Replica(self._node_id, own.epoch),
@@ -216,6 +220,11 @@ class Fetcher:
                 self._failing.add(key)
                 self._runtime.report("error", f"{partition.log.folder}: fetched records cannot be appended: {error}")
             self._later(partition, self._config.get_int("replica.fetch.backoff.ms"))
+        except (InvariantBroken, SyncFailed):
+            raise
+        except Exception as error:  # noqa: BLE001  # the other partitions of this answer continue
+            self._later(partition, self._config.get_int("replica.fetch.backoff.ms"))
+            self._runtime.after(0, partial(self._runtime.recover, f"the replication of {partition.log.folder}", error))
 
     def _begins_earlier(self, partition: Partition, data: PartitionData) -> bool:
         """Whether this log is empty and the first batch begins before it.

@@ -52,6 +52,7 @@ class Replication:
         for partition in list(self._copied):
             self._stop_copying(partition)
         self._fetchers.clear()
+        self._isr_changes.reload()
         for partition in list(self._partitions.values()):
             self.placed(partition)
 

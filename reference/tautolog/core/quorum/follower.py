@@ -248,7 +248,7 @@ class Follower:
         )
         timeout_ms = member.timing.request_timeout_ms
         then = partial(self._got_snapshot, snapshot, got)
-        self._runtime.call(address, CHANNEL, *FETCH_SNAPSHOT, body, then, timeout_ms=timeout_ms)
+        self._runtime.call(address, CHANNEL, *FETCH_SNAPSHOT, body, then, timeout_ms=timeout_ms, after=Durable.NOTHING)
 
     def _got_snapshot(self, snapshot: SnapshotId, got: bytearray, outcome: Outcome) -> None:
         if self._left:

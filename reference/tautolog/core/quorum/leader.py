@@ -330,7 +330,7 @@ class Leader:
             address = member.address(voter)
             if address is not None:
                 timeout_ms = member.timing.request_timeout_ms
-                self._runtime.call(address, CHANNEL, *END, body, _nothing, timeout_ms=timeout_ms)
+                self._runtime.call(address, CHANNEL, *END, body, _nothing, timeout_ms=timeout_ms, after=Durable.NOTHING)
 
 
 def _nothing(_: Outcome) -> None:

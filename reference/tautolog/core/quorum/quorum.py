@@ -47,7 +47,7 @@ from tautolog.core.messages.fetch_snapshot import (
     FetchSnapshotResponseTopicSnapshot,
     LeaderIdAndEpoch,
 )
-from tautolog.core.messages.vote import VoteRequest
+from tautolog.core.messages.vote import VoteRequest, VoteResponse
 from tautolog.core.node import Durable, Token
 from tautolog.core.ports import StorageError, StorageFull
 from tautolog.core.protections import Protection
@@ -65,6 +65,10 @@ from tautolog.core.situations import Situation
 
 SNAPSHOT_AFTER_BYTES = 256 << 10
 """A new snapshot is written when the log after the last one is larger than this, and larger than twice the last snapshot."""
+HIGH_EPOCH = 1 << 30
+"""No cluster has so many elections. A request cannot jump above it, because no election could follow the highest epoch."""
+WARN_ATTEMPTS = 5
+WARN_AGAIN_MS = 30_000
 READ_AGAIN_MS = 200
 """The pause after the disk could not read committed values."""
 
@@ -94,7 +98,7 @@ class Quorum(Member):
         self._machine = machine
         self._applied = 0
         self._leads = False
-        self._attempts = 0
+        self._attempts = self._warn_ms = 0
         self._lost = 0, NOBODY
         """The last leader that this voter has lost, with its epoch. It does not follow it again because another voter still does."""
         self.role: Follower | Election | Leader = Follower(self)
@@ -199,6 +203,10 @@ class Quorum(Member):
         self._attempts += 1
         if self._attempts > 1:
             self.runtime.reached.add(Situation.REPEATED_ELECTION)
+        if self._attempts > WARN_ATTEMPTS and self.runtime.now.monotonic_ms >= self._warn_ms:
+            self._warn_ms = self.runtime.now.monotonic_ms + WARN_AGAIN_MS
+            text = "more than half of the controllers must run, reach each other, and sync their disks in time"
+            self.runtime.report("warning", f"{self._attempts - 1} elections have failed, in epoch {self.epoch}: {text}")
         if self.leader_id != NOBODY:
             self._lost = self.epoch, self.leader_id
         self.enter(self.epoch)
@@ -311,10 +319,17 @@ class Quorum(Member):
 
     # requests of other members
 
+    def _plausible(self, epoch: int) -> bool:
+        return epoch < HIGH_EPOCH or epoch <= self.epoch + 1
+
     def vote(self, body: VoteRequest, token: Token) -> None:
         """Answer a request for a vote or a pre-vote."""
         if body.cluster_id in {None, self.cluster_id} and body.topics and body.topics[0].partitions:
-            self.learn_epoch(body.topics[0].partitions[0].replica_epoch, NOBODY)
+            data = body.topics[0].partitions[0]
+            if data.replica_id < 0 or not self._plausible(data.replica_epoch):
+                self.runtime.reply(token, VoteResponse(ErrorCode.INVALID_REQUEST), Durable.NOTHING)
+                return
+            self.learn_epoch(data.replica_epoch, NOBODY)
         following = isinstance(self.role, Follower) and self.role.leader_id != NOBODY and not self.role.leader_ended
         answer = answer_vote(self, body, gave_up=not following and not isinstance(self.role, Leader))
         granted = bool(answer.topics) and answer.topics[0].partitions[0].vote_granted
@@ -325,7 +340,9 @@ class Quorum(Member):
         """Handle the message of a new leader."""
         if body.cluster_id not in {None, self.cluster_id}:
             return BeginQuorumEpochResponse(ErrorCode.INCONSISTENT_CLUSTER_ID)
-        data = body.topics[0].partitions[0]
+        data = body.topics[0].partitions[0] if body.topics and body.topics[0].partitions else None
+        if data is None or data.leader_id < 0 or not self._plausible(data.leader_epoch):
+            return BeginQuorumEpochResponse(ErrorCode.INVALID_REQUEST)
         for endpoint in body.leader_endpoints:
             self.note_address(data.leader_id, endpoint.host, endpoint.port)
         error = ErrorCode.FENCED_LEADER_EPOCH if data.leader_epoch < self.epoch else ErrorCode.NONE
@@ -337,6 +354,8 @@ class Quorum(Member):
         """The leader will stop: start an election, in the order that the leader proposes."""
         if body.cluster_id not in {None, self.cluster_id}:
             return EndQuorumEpochResponse(ErrorCode.INCONSISTENT_CLUSTER_ID)
+        if not body.topics or not body.topics[0].partitions:
+            return EndQuorumEpochResponse(ErrorCode.INVALID_REQUEST)
         data = body.topics[0].partitions[0]
         error = ErrorCode.FENCED_LEADER_EPOCH if data.leader_epoch < self.epoch else ErrorCode.NONE
         if not error and isinstance(self.role, Follower) and self.is_voter:
@@ -356,6 +375,8 @@ class Quorum(Member):
         if len(body.topics) != 1 or len(body.topics[0].partitions) != 1:
             return FetchResponse(0, ErrorCode.INVALID_REQUEST)
         wanted = body.topics[0].partitions[0]
+        if wanted.fetch_offset < 0 or not self._plausible(wanted.current_leader_epoch):
+            return FetchResponse(0, ErrorCode.INVALID_REQUEST)
         if wanted.current_leader_epoch > self.epoch:
             self.learn_epoch(wanted.current_leader_epoch, NOBODY)
         if isinstance(self.role, Leader):
@@ -379,7 +400,7 @@ class Quorum(Member):
         )
         if not isinstance(self.role, Leader):
             answer.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
-        elif (found := self.log.read_snapshot(snapshot, wanted.position, body.max_bytes)) is None:
+        elif (found := self.log.read_snapshot(snapshot, max(wanted.position, 0), max(body.max_bytes, 1))) is None:
             answer.error_code = ErrorCode.SNAPSHOT_NOT_FOUND
         elif not 0 <= wanted.position < found[1]:
             answer.error_code = ErrorCode.POSITION_OUT_OF_RANGE

@@ -31,6 +31,8 @@ def add_voter(
     reached = [endpoint for endpoint in endpoints if endpoint.name == CONTROLLERS]
     if not reached:
         return ErrorCode.INVALID_REQUEST, f"The request has no endpoint with the listener name {CONTROLLERS}."
+    if node_id < 0 or len(reached) > 1 or not reached[0].host or not reached[0].port:
+        return ErrorCode.INVALID_REQUEST, f"A voter needs an id, and one endpoint {CONTROLLERS} with a host and a port."
     if node_id in quorum.voters:
         return (
             ErrorCode.DUPLICATE_VOTER,
