@@ -11,6 +11,7 @@ from aiokafka.errors import GroupCoordinatorNotAvailableError
 
 from support.served import TIMEOUT_S
 from tautolog.worker import Worker, kafka
+from tautolog.worker.refusals import AnswerError
 
 QUICK = {"session_timeout_ms": 6000, "heartbeat_interval_ms": 200, "retry_backoff_ms": 20}
 """Settings with short timeouts."""
@@ -55,7 +56,7 @@ class Environment:
             places = [TopicPartition(self.topic, number) for number in range(self.partitions)]
             try:
                 found = await admin.committed(self.group, places)
-            except GroupCoordinatorNotAvailableError:
+            except (GroupCoordinatorNotAvailableError, AnswerError):
                 return {}
         return {place.partition: offset.offset for place, offset in found.items()}
 

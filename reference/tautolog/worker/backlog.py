@@ -178,8 +178,8 @@ class Backlog:
         self.open_bytes = len(batch.body)
         return self._records(batch) if batch.magic == MAGIC else self._old_records(batch)
 
-    def _expand(self, compression: int, body: bytes) -> bytes:
-        buffer = HEADER.pack(0, HEADER_SIZE - PREFIX_BYTES + len(body), 0, MAGIC, 0, compression, *[0] * 7) + body
+    def _expand(self, offset: int, compression: int, body: bytes) -> bytes:
+        buffer = HEADER.pack(offset, HEADER_SIZE - PREFIX_BYTES + len(body), 0, MAGIC, 0, compression, *[0] * 7) + body
         expanded = bytes(memoryview(plain(buffer, parse(buffer))[0])[HEADER_SIZE:])
         self.open_bytes += len(expanded)
         return expanded
@@ -190,7 +190,7 @@ class Backlog:
         attributes, _, base_timestamp, append_time, count = _FIELDS.unpack_from(data)
         at, appended, last = _RECORDS_AT, attributes & LOG_APPEND_TIME, base - 1
         if attributes & COMPRESSION_MASK and count:
-            data, at = self._expand(attributes & COMPRESSION_MASK, data[at:]), 0
+            data, at = self._expand(batch.offset, attributes & COMPRESSION_MASK, data[at:]), 0
         limit = len(data)
         try:
             for _ in range(count):
@@ -255,7 +255,7 @@ class Backlog:
         entries: Iterable[tuple[int, bytes]] = [(batch.offset, batch.body)]
         shift = 0
         if attributes & COMPRESSION_MASK:
-            inner = self._expand(attributes & COMPRESSION_MASK, value or b"")
+            inner = self._expand(batch.offset, attributes & COMPRESSION_MASK, value or b"")
             entries = _old_entries(inner)
             if batch.magic == 1:  # the inner offsets are relative, and the outer one is that of the last record
                 shift = batch.offset - max((offset for offset, _ in _old_entries(inner)), default=0)

@@ -14,6 +14,7 @@ from support.workers import QUICK, running, until
 from tautolog.cli import client_config
 from tautolog.cli.main import tautolog
 from tautolog.worker import Reject, Worker, WorkerError
+from tautolog.worker import connection as worker_connection
 from tautolog.worker import running as worker_running
 from tautolog.worker.kafka import Admin
 
@@ -110,3 +111,23 @@ def test_permissions_of_the_guide_are_enough_and_each_missing_one_is_named(tmp_p
         with pytest.raises(WorkerError, match="permission denied for the group"):
             asyncio.run(work())
         assert (admin("consume invoices"), admin("consume orders.dead")) == ("good\n", "bad\n")
+
+
+@pytest.mark.nightly
+def test_login_that_is_refused_later_is_named(secured, caplog):
+    """The sessions of this listener expire after three seconds, so the worker logs in again."""
+    worker = worker_with(secured.client_config("BRIEF"), "later")
+    worker.kafka["metadata_max_age_ms"] = 200
+    worker.on("logins")(lambda _: None)
+    real, wrong = worker_connection.log_in, {}
+
+    async def scenario():
+        task = asyncio.create_task(worker.run(lambda _: wrong.update(sasl_plain_password="changed")))
+        await until(lambda: "or its password" in caplog.text or task.done())
+        assert not task.done(), "the worker keeps trying"
+        worker.stop()
+        await task
+
+    with pytest.MonkeyPatch.context() as patches:
+        patches.setattr(worker_connection, "log_in", lambda settings, *rest: real(settings | wrong, *rest))
+        asyncio.run(scenario())

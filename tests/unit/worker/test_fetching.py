@@ -1,0 +1,46 @@
+"""A new leader lacks records that the worker has fetched from the old one."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+from aiokafka import TopicPartition
+
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.fetch import FetchResponse
+from tautolog.core.messages.offset_for_leader_epoch import (
+    EpochEndOffset,
+    OffsetForLeaderEpochResponse,
+    OffsetForLeaderTopicResult,
+)
+from tautolog.worker import Worker, settings
+from tautolog.worker.backlog import Backlog
+from tautolog.worker.cluster import Cluster, Leader, Topic
+from tautolog.worker.counters import Counters
+from tautolog.worker.fetching import Fetcher, Reactions, Source
+from tautolog.worker.store import Known
+
+PLACE, UUID = TopicPartition("orders", 0), b"u" * 16
+
+
+@pytest.mark.parametrize(
+    ("code", "end", "restarts", "fetches"),
+    [(0, 10, [], True), (0, 7, [7], False), (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1, [], False)],
+)
+def test_position_is_checked_before_a_new_leader_is_fetched_from(code, end, restarts, fetches):
+    asked, truncated = [], []
+
+    async def ask(node, api, request, wait=None):
+        asked.append(api.name)
+        ends = [OffsetForLeaderTopicResult("orders", [EpochEndOffset(code, 0, 3, end)])]
+        return api.highest, FetchResponse() if api.name == "Fetch" else OffsetForLeaderEpochResponse(0, ends)
+
+    cluster = Cluster("broker:1", settings.of(Worker("shop"), "worker"), ["orders"])
+    cluster.topics, cluster.ask = {"orders": Topic("id", UUID, {0: Leader(2, 4)})}, ask
+    source = Source(SimpleNamespace(place=PLACE, revoked=False), UUID, Known(), Backlog(PLACE, "id:0", 10))
+    source.backlog.epoch = source.checked_epoch = 3
+    fetcher = Fetcher(cluster, Counters(), Reactions(None, lambda _, offset: truncated.append(offset), None))
+    asyncio.run(fetcher.fetch(2, {source: 1000}, 1000, 0))
+    assert (truncated, "Fetch" in asked) == (restarts, fetches)
