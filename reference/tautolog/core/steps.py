@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator
 from contextlib import closing
-from typing import TypeAlias, TypeVar
+from typing import Final, TypeAlias, TypeVar
 
 from tautolog.core.slices import FILE, KIBIBYTE
+
+SPAN: Final = 4
+"""The cost of finding the fields of one record, without decoding them."""
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator[int, None, T]

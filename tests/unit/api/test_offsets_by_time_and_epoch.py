@@ -99,7 +99,7 @@ def test_list_offsets_error_codes(broker, monkeypatch):
     def fails(_):
         raise StorageError("no such luck")
 
-    monkeypatch.setattr(broker.replicas.get("orders", 0).log, "lookup_timestamp", fails)
+    monkeypatch.setattr(broker.replicas.get("orders", 0).log, "searching", fails)
     assert look_up(broker, T)[0] == ErrorCode.KAFKA_STORAGE_ERROR
 
 

@@ -38,7 +38,7 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
     batch = next(iter(found.values()))
     again = partial(verified, broker, request, then)
     if broker.verification.waits(batch.producer_id, again):
-        _copy(body)
+        copy_records(body)
         return
     if len({(one.producer_id, one.producer_epoch) for _, one in batches}) > 1:
         then(dict.fromkeys(found, ErrorCode.INVALID_PRODUCER_ID_MAPPING))
@@ -47,7 +47,7 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
     if not unknown:
         then({})
         return
-    _copy(body)
+    copy_records(body)
     question = Question(body.transactional_id or "", batch.producer_id, batch.producer_epoch, unknown, adds)
 
     def answered(errors: Errors) -> None:
@@ -89,7 +89,8 @@ def _is_open(broker: Services, place: Place, batch: Batch) -> bool:
     return producers.in_transaction(batch.producer_id, batch.producer_epoch)
 
 
-def _copy(body: ProduceRequest) -> None:
+def copy_records(body: ProduceRequest) -> None:
+    """Let a request keep its records after this step. The server uses its buffer again."""
     for topic in body.topic_data:
         for data in topic.partition_data:
             if data.records is not None and not isinstance(data.records, bytearray):

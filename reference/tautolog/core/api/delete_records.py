@@ -1,12 +1,13 @@
 """DeleteRecords, versions 0-2: delete the records before an offset.
 
-The offset -1 stands for the high watermark. The request is refused for internal topics and for topics that are only compacted.
+The offset -1 stands for the high watermark. The request is refused for internal topics and for topics that are only compacted. If it
+names a partition twice, the last offset counts.
 """
 
 from __future__ import annotations
 
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 from tautolog.core.api._pending import Pending
 from tautolog.core.errors import ErrorCode
@@ -20,6 +21,7 @@ from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.node import Peer, Request
 from tautolog.core.partition.partition import Partition
 from tautolog.core.services import Services
+from tautolog.core.slices import ENTRY, FILE, Work
 
 KEY = 21
 VERSIONS = (0, 2)
@@ -27,28 +29,53 @@ VERSIONS = (0, 2)
 NO_LOW_WATERMARK: Final = -1
 
 
-def handle(broker: Services, peer: Peer, request: Request) -> DeleteRecordsResponse | None:  # noqa: ARG001  # every handler is called alike
+_Deleted: TypeAlias = list[tuple[Partition, int, DeleteRecordsPartitionResult]]
+
+
+def handle(broker: Services, peer: Peer, request: Request) -> DeleteRecordsResponse | None:
     """Delete records in each partition, and answer when the in-sync replicas have deleted them, too."""
     body = request.body
     assert isinstance(body, DeleteRecordsRequest)
-    deleted: list[tuple[Partition, int, DeleteRecordsPartitionResult]] = []
-    topics = []
+    response = DeleteRecordsResponse()
+    deleted: _Deleted = []
+
+    def later() -> None:
+        if _answer(broker, request, response, deleted) is not None:
+            broker.reply(request.token, response)
+
+    if broker.replicas.turns.now_or_later(peer, partial(_deleting, broker, body, response, deleted), later):
+        return _answer(broker, request, response, deleted)
+    return None
+
+
+def _deleting(broker: Services, body: DeleteRecordsRequest, response: DeleteRecordsResponse, deleted: _Deleted) -> Work:
+    offsets: dict[str, dict[int, int]] = {}
     for topic in body.topics:
-        results = []
-        for wanted in topic.partitions:
-            result = DeleteRecordsPartitionResult(wanted.partition_index, NO_LOW_WATERMARK)
-            results.append(result)
-            partition = broker.replicas.leader(topic.name, wanted.partition_index)
+        offsets.setdefault(topic.name, {}).update((one.partition_index, one.offset) for one in topic.partitions)
+    response.topics = []
+    deleted.clear()
+    for name, of_topic in offsets.items():
+        response.topics.append(DeleteRecordsTopicResult(name, []))
+        for index, offset in of_topic.items():
+            result = DeleteRecordsPartitionResult(index, NO_LOW_WATERMARK)
+            response.topics[-1].partitions.append(result)
+            partition = broker.replicas.leader(name, index)
             if isinstance(partition, ErrorCode):
                 result.error_code = partition
-            elif topic.name in INTERNAL:
+            elif name in INTERNAL:
                 result.error_code = ErrorCode.INVALID_TOPIC_EXCEPTION
             else:
-                result.error_code = partition.delete_records(wanted.offset)
+                result.error_code = partition.delete_records(offset)
                 if not result.error_code:
                     deleted.append((partition, partition.log_start_offset, result))
-        topics.append(DeleteRecordsTopicResult(topic.name, results))
-    response = DeleteRecordsResponse(0, topics)
+            yield ENTRY if result.error_code else 2 * FILE
+
+
+def _answer(
+    broker: Services, request: Request, response: DeleteRecordsResponse, deleted: _Deleted
+) -> DeleteRecordsResponse | None:
+    body = request.body
+    assert isinstance(body, DeleteRecordsRequest)
     waiting = [place for place in deleted if not _deleted(*place)]
     if not waiting:
         return response
@@ -56,7 +83,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> DeleteRecordsRespo
     pending = Pending(broker, request, response, parts, timeout_ms=body.timeout_ms, late=_timed_out)
 
     def look(partition: Partition, offset: int, result: DeleteRecordsPartitionResult) -> bool:
-        done = _deleted(partition, offset, result)
+        done = result.error_code == ErrorCode.REQUEST_TIMED_OUT or _deleted(partition, offset, result)
         if done:
             pending.done(result)
         return done

@@ -20,10 +20,15 @@ VERSIONS = (0, 0)
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeProducersResponse:  # noqa: ARG001  # every handler is called alike
-    """Describe the producers of each requested partition."""
+    """Describe the producers of each requested partition, once."""
     body = request.body
     assert isinstance(body, DescribeProducersRequest)
-    return DescribeProducersResponse(0, [_describe(broker, topic) for topic in body.topics])
+    named: dict[str, dict[int, None]] = {}
+    for topic in body.topics:
+        named.setdefault(topic.name, {}).update(dict.fromkeys(topic.partition_indexes))
+    return DescribeProducersResponse(
+        0, [_describe(broker, TopicRequest(name, list(indexes))) for name, indexes in named.items()]
+    )
 
 
 def _describe(broker: Services, topic: TopicRequest) -> TopicResponse:

@@ -16,6 +16,7 @@ There is no tiered storage, so -4 means the same as -2, and the answer to -5 and
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from tautolog.core.errors import ErrorCode
@@ -31,6 +32,8 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.ports import StorageError
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.services import Services
+from tautolog.core.slices import ENTRY, Work
+from tautolog.core.steps import Steps
 
 KEY = 2
 VERSIONS = (1, 11)
@@ -55,8 +58,14 @@ _READ_COMMITTED: Final = 1
 _ANY_REPLICA: Final = -2
 
 
-def handle(broker: Services, peer: Peer, request: Request) -> ListOffsetsResponse:  # noqa: ARG001  # every handler is called alike
+def handle(broker: Services, peer: Peer, request: Request) -> ListOffsetsResponse | None:
     """Look up the offset for each requested partition. A duplicate partition gets INVALID_REQUEST."""
+    response = ListOffsetsResponse()
+    begin, later = partial(_answering, broker, request, response), partial(broker.reply, request.token, response)
+    return response if broker.replicas.turns.now_or_later(peer, begin, later) else None
+
+
+def _answering(broker: Services, request: Request, response: ListOffsetsResponse) -> Work:
     body = request.body
     assert isinstance(body, ListOffsetsRequest)
     named: dict[tuple[str, int], int] = {}
@@ -74,16 +83,15 @@ def handle(broker: Services, peer: Peer, request: Request) -> ListOffsetsRespons
             elif wanted.timestamp < 0 and request.version < _SINCE.get(wanted.timestamp, request.version + 1):
                 answer = ListOffsetsPartitionResponse(index, ErrorCode.UNSUPPORTED_VERSION)
             else:
-                answer = _look_up(broker, request.version, body, topic.name, wanted)
+                answer = yield from _look_up(broker, request.version, body, topic.name, wanted)
             of_topic[index] = answer
-    return ListOffsetsResponse(
-        0, [ListOffsetsTopicResponse(name, list(found.values())) for name, found in answers.items()]
-    )
+            yield 3 * ENTRY
+    response.topics = [ListOffsetsTopicResponse(name, list(found.values())) for name, found in answers.items()]
 
 
 def _look_up(
     broker: Services, version: int, body: ListOffsetsRequest, topic: str, wanted: ListOffsetsPartition
-) -> ListOffsetsPartitionResponse:
+) -> Steps[ListOffsetsPartitionResponse]:
     """Return the offset for a timestamp or a special timestamp.
 
     The leader answers with offsets that consumers may read. With the replica id -2, any replica answers for its whole log.
@@ -97,7 +105,7 @@ def _look_up(
         partition = broker.replicas.leader(topic, index, wanted.current_leader_epoch)
     if isinstance(partition, ErrorCode):
         return ListOffsetsPartitionResponse(index, partition)
-    log = partition.log
+    log, epoch = partition.log, partition.leader_epoch
     end = partition.last_stable_offset if body.isolation_level == _READ_COMMITTED else partition.high_watermark
     if tool:
         end = log.end_offset
@@ -113,11 +121,17 @@ def _look_up(
     if timestamp in {LATEST_TIERED, EARLIEST_PENDING_UPLOAD}:
         return ListOffsetsPartitionResponse(index)
     try:
-        found = log.max_timestamp() if timestamp == MAX_TIMESTAMP else log.lookup_timestamp(timestamp)
+        found = yield from log.searching(None if timestamp == MAX_TIMESTAMP else timestamp)
     except StorageError:
         return ListOffsetsPartitionResponse(index, ErrorCode.KAFKA_STORAGE_ERROR)
     except RecordsError:  # a client can store records that nobody can read, see `partition.validation`
         return ListOffsetsPartitionResponse(index, ErrorCode.CORRUPT_MESSAGE)
+    if (
+        partition.log is not log
+        or partition.leader_epoch != epoch
+        or broker.replicas.get(topic, index) is not partition
+    ):
+        return ListOffsetsPartitionResponse(index, ErrorCode.NOT_LEADER_OR_FOLLOWER)  # it has changed during the search
     if found is None or found.offset >= end:
         return ListOffsetsPartitionResponse(index, unknown)
     return ListOffsetsPartitionResponse(index, 0, found.timestamp, found.offset, found.leader_epoch)

@@ -8,6 +8,9 @@ are at least `min.insync.replicas` of them.
 
 Transactional records are appended when the transaction coordinator has confirmed their transaction (see `_verified`). Without a
 transactional id they are refused with TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
+
+The max timestamp in the header of a batch is corrected. Compressed records that the broker has to read may expand to 32 MiB, or to
+`max.message.bytes` if that is more; above it they get MESSAGE_TOO_LARGE. A request may name partitions again 128 times.
 """
 
 from __future__ import annotations
@@ -15,8 +18,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Final, TypeAlias
 
+from tautolog.core.api._checked import Results, checking_all, is_small
 from tautolog.core.api._pending import Pending
-from tautolog.core.api._verified import not_in_transaction, verified
+from tautolog.core.api._verified import copy_records, not_in_transaction, verified
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.produce import (
     BatchIndexAndErrorMessage,
@@ -56,19 +60,40 @@ def handle(broker: Services, peer: Peer, request: Request) -> ProduceResponse | 
     """Append the records of each partition, or answer with an error for it. The error does not affect other partitions."""
     body = request.body
     assert isinstance(body, ProduceRequest)
+    results: Results | None
+    turns = broker.replicas.turns
+    if is_small(body) and not (turns.waiting and peer.connection in turns.waiting):
+        results = None
+    else:
+        results = []
+        later = partial(_verify, broker, peer, request, results)
+        if not turns.now_or_later(peer, partial(checking_all, broker, body, results), later):
+            copy_records(body)
+            return None
     if body.transactional_id is None:
-        return _append(broker, peer, request, {})
-
-    def confirmed(errors: Errors) -> None:
-        answer = _append(broker, peer, request, errors)
-        if answer is not None:
-            broker.reply(request.token, answer)
-
-    verified(broker, request, confirmed)
+        return _append(broker, peer, request, {}, results)
+    _verify(broker, peer, request, results)
     return None
 
 
-def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> ProduceResponse | None:
+def _verify(broker: Services, peer: Peer, request: Request, results: Results | None) -> None:
+    """Append the records and answer, when their transaction is confirmed if they have one."""
+
+    def confirmed(errors: Errors) -> None:
+        answer = _append(broker, peer, request, errors, results)
+        if answer is not None:
+            broker.reply(request.token, answer)
+
+    assert isinstance(request.body, ProduceRequest)
+    if request.body.transactional_id is None:
+        confirmed({})
+    else:
+        verified(broker, request, confirmed)
+
+
+def _append(
+    broker: Services, peer: Peer, request: Request, outside: Errors, results: Results | None
+) -> ProduceResponse | None:
     """Append the records, except those outside of their transaction."""
     body = request.body
     assert isinstance(body, ProduceRequest)
@@ -81,17 +106,19 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
     late: list[_Late] = []
     topics = []
     refused = False
+    checks = None if results is None else iter(results)
     for topic in body.topic_data:
         name, unknown = (topic.name, ErrorCode.NONE) if request.version < _IDS_SINCE else _name_of(broker, topic)
         internal = name[:2] == "__" and name in INTERNAL
         answers: list[PartitionProduceResponse] = []
         for data in topic.partition_data:
+            checked = None if checks is None else next(checks)
             partition = partitions.get((name, data.index)) or broker.replicas.open_now(name, data.index)
             if partition is None:
                 appended = Appended(whole or unknown or broker.replicas.missing(name, data.index))
             elif (wary or internal) and (error := whole or _refusal(request, body, data, internal=internal)):
                 appended = Appended(error)
-            elif not partition.leads:
+            elif not partition.leads or (checks and checked is None):  # it did not lead during the checks
                 appended = Appended(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             elif outside and (name, data.index) in outside:
                 appended = not_in_transaction(outside[name, data.index])
@@ -100,7 +127,7 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
             elif earlier.first and not earlier.admit(topic, data, partition, now.monotonic_ms):
                 appended = Appended(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, log_start_offset=partition.log.start_offset)
             else:
-                appended = partition.append(data.records, now)
+                appended = partition.append(data.records, now, checked)
                 touched.append(partition)
                 if broker.traffic is not None and not appended.error:
                     traffic = broker.traffic[partition.topic_id]
@@ -126,14 +153,15 @@ def _append(broker: Services, peer: Peer, request: Request, outside: Errors) -> 
         partition.announce()
     if refused and request.version >= _LEADER_SINCE:
         _name_leaders(broker, peer, response)
-    if late:
-        return None
-    if body.acks:
-        return response
+    if not body.acks:
+        _end_without_answer(broker, peer, request, refused=refused)
+    return response if body.acks and not late else None
+
+
+def _end_without_answer(broker: Services, peer: Peer, request: Request, *, refused: bool) -> None:
     broker.reply(request.token, None)
-    if refused:  # there is no answer, so the client notices the error only if the connection ends
+    if refused:  # the client notices the error only if the connection ends
         broker.outbox.append(Disconnect(peer, "records sent with acks=0 were refused"))
-    return None
 
 
 def _name_of(broker: Services, topic: TopicProduceData) -> tuple[str, ErrorCode]:

@@ -12,7 +12,6 @@ from __future__ import annotations
 import sys
 from array import array
 from bisect import bisect_left, bisect_right
-from itertools import pairwise
 from operator import lt
 from struct import Struct
 from typing import Final
@@ -163,5 +162,5 @@ class TimeIndex:
             return False
         self._raw = bytearray(content)
         self.written = len(self)
-        entries = self.entries
-        return all(before[0] < after[0] and before[1] < after[1] for before, after in pairwise(entries))
+        columns = zip(*_TIME.iter_unpack(self._raw), strict=True)
+        return all(all(map(lt, column, column[1:])) for column in columns)

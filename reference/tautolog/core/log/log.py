@@ -25,24 +25,28 @@ fetch.
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from typing import Final
 
+from tautolog.core import slices
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.log.checkpoint import FILE, Checkpoint
-from tautolog.core.log.compaction import WAIT, Cleaner, Round, Rounds, choose, finish_swap
+from tautolog.core.log.cleaning import Rounds, choose
+from tautolog.core.log.compaction import SWAP, WAIT, Cleaner, Round, finish_swap
 from tautolog.core.log.config import LogConfig
+from tautolog.core.log.dropping import Dropped
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.lookup import TimestampOffset, first_at, newest
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.reader import Reader
 from tautolog.core.log.recovery import Recovery, replay_producers
-from tautolog.core.log.retention import count_expired
+from tautolog.core.log.retention import count_expired, loading_candidates
+from tautolog.core.log.rolling import must_roll
 from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Report, Segment
 from tautolog.core.log.snapshots import Snapshots
 from tautolog.core.log.work import BATCH_COST, LIMIT, RecoveryWork
@@ -51,6 +55,8 @@ from tautolog.core.ports import Action, Instant, Storage, StorageError, WhenDura
 from tautolog.core.records.batch import Batch
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Record, batch_records
+from tautolog.core.slices import Work
+from tautolog.core.steps import Steps, bytes_cost, finish, restarting
 
 _SCANNED_MUCH: Final = 1 << 20
 """If a start has scanned more than this, the log gets a new checkpoint at once."""
@@ -95,10 +101,11 @@ class Log:
         self._reader = Reader(storage, self._segments, self._bases)
         self._written = Checkpoint()  # the content of the file
         self._planned: Checkpoint | None = None  # will be written when its data is durable
-        self._dropped: list[Segment] = []  # will be deleted when the new start of the log is durable
+        self._dropped = Dropped(folder, self._bases, report, when_durable, self._work.start)
         self._snapshots = Snapshots(storage, folder)
         self._cleaned_to = 0
-        self._uncleanable = False
+        self.uncleanable = False
+        """Whether the cleaner has found damaged data. Another try would give the same error."""
         self._rounds = Rounds(when_durable)
 
     @property
@@ -135,10 +142,7 @@ class Log:
             self.checkpoint()
 
     def prepare_close(self) -> None:
-        """Write all data of the last checkpoint.
-
-        Then the caller syncs the storage once for all logs, and calls `close`.
-        """
+        """Write all data of the last checkpoint. Then the caller syncs the storage once for all logs, and calls `close`."""
         self._rounds.stop()
         self._planned = self._plan()
 
@@ -149,12 +153,12 @@ class Log:
         self._work.logs.pop(self, None)
 
     def abandon(self) -> None:
-        """Stop using the files, because the folder will be deleted."""
-        self._rounds.stop()
+        """Stop using the files, because the folder will be deleted or opened again."""
         self._planned = None
         self._dropped.clear()
         self._work.logs.pop(self, None)
         self._install([])
+        self._rounds.stop()
 
     def _install(self, segments: list[Segment]) -> None:
         """Use this list of segments from now on."""
@@ -181,12 +185,19 @@ class Log:
             return
         self._when_durable(partial(self._complete, planned, self.unscanned))
 
+    def checkpointing(self) -> Work:
+        """`checkpoint`, with most of its work in slices."""
+        if self.producers.changed:
+            yield from self.producers.encoding()
+        self.checkpoint()
+        yield 6 * slices.FILE + (len(self.producers.producers) + len(self.producers.aborted)) // 4
+
     def _plan(self) -> Checkpoint:
         """Write all files that a checkpoint at the current end refers to, and return this checkpoint."""
         active = self._active
         if active is None:
             return self._written
-        for segment in self._segments[max(bisect_right(self._bases, self._written.segment) - 1, 0) :]:
+        for segment in self._reader.segments_from(self._written.segment):
             segment.save()
         self._write_epochs()
         if self.producers.changed:
@@ -245,7 +256,7 @@ class Log:
                 f"{self.folder} ends at offset {self.end_offset}; a batch cannot start at {first_offset}"
             )
         segment = self._active
-        if segment is None or (segment.size and self._must_roll(segment, size, batches, last_offset, now)):
+        if segment is None or (segment.size and must_roll(segment, self.config, size, batches, now.wall_ms)):
             segment = self._next_segment(first_offset, last_offset, now)
         position = segment.size
         if self._storage.append(segment.log_path, data) != position:
@@ -271,20 +282,7 @@ class Log:
         work = self._work
         work.added += cost
         if work.added > LIMIT:
-            work.reduce()
-
-    def _must_roll(self, segment: Segment, size: int, batches: list[Batch], last_offset: int, now: Instant) -> bool:
-        config = self.config
-        if (
-            segment.size + size > config.segment_bytes
-            or last_offset - segment.base_offset > MAX_RELATIVE_OFFSET
-            or segment.index_bytes >= config.segment_index_bytes
-        ):
-            return True
-        first = segment.first_timestamp
-        if first < 0:
-            return now.wall_ms - segment.created_ms > config.roll_ms
-        return max(batch.max_timestamp for batch in batches) - first > config.roll_ms
+            work.exceeded()
 
     def _next_segment(self, first_offset: int, last_offset: int, now: Instant) -> Segment:
         """Create the segment for these offsets.
@@ -316,10 +314,8 @@ class Log:
         The result has at most `max_bytes`. With `at_least_one` it contains the first batch even if that is larger.
         `offset` must be between `start_offset` and `end_offset` of the log.
         """
-        end_offset = min(end_offset, self.end_offset)
-        return (
-            self._reader.read(offset, max_bytes, end_offset, at_least_one=at_least_one) if offset < end_offset else b""
-        )
+        end = min(end_offset, self.end_offset)
+        return self._reader.read(offset, max_bytes, end, at_least_one=at_least_one) if offset < end else b""
 
     @property
     def read_end(self) -> int:
@@ -341,13 +337,22 @@ class Log:
                 if record.offset >= from_offset:
                     yield record
 
+    def searching(self, timestamp: int | None) -> Steps[TimestampOffset | None]:
+        """Return the first record with this timestamp or a later one. With None, the first one with the largest timestamp."""
+        if timestamp is None:
+            return restarting(lambda: newest(self._segments, self.start_offset), self._version)
+        return restarting(lambda: first_at(self._segments, timestamp, self.start_offset), self._version)
+
+    def _version(self) -> int:
+        return self._reader.version
+
     def lookup_timestamp(self, timestamp: int) -> TimestampOffset | None:
-        """Return the first record with this timestamp or a later one. See `lookup` for compressed batches."""
-        return first_at(self._segments, timestamp, self.start_offset)
+        """Do all of `searching` now."""
+        return finish(self.searching(timestamp))
 
     def max_timestamp(self) -> TimestampOffset | None:
-        """Return the record with the largest timestamp, or the first one of them."""
-        return newest(self._segments, self.start_offset)
+        """Do all of `searching(None)` now."""
+        return finish(self.searching(None))
 
     def end_offset_for_epoch(self, epoch: int) -> tuple[int, int]:
         """Answer OffsetForLeaderEpoch: the largest known epoch that is not above `epoch`, and the offset at which it ends.
@@ -372,7 +377,7 @@ class Log:
             if then is not None:
                 self._when_durable(then)
             return
-        segment, _, end = self._find_end(offset)
+        segment, _, end = self._reader.find_end(offset, self.start_offset)
         self._planned = None
         self._snapshots.write(end, self._producers_at(end))
         self._write_checkpoint(self._written.scanning_from(segment.base_offset, snapshot=end))
@@ -391,18 +396,10 @@ class Log:
 
         self._when_durable(cut)
 
-    def _find_end(self, offset: int) -> tuple[Segment, int, int]:
-        """Find the end of a log that is truncated to `offset`: its last segment, the position there, and the end offset."""
-        segment = self._segments[max(bisect_right(self._bases, offset) - 1, 0)]
-        found = next(segment.walk(offset), None)
-        if found is None:
-            return segment, segment.size, offset
-        return segment, found[0], max(min(found[1].base_offset, offset), self.start_offset)
-
     def _producers_at(self, offset: int) -> ProducerStates:
         if not self.producers.producers and not self.producers.aborted:
             return ProducerStates()
-        return replay_producers(self._storage, self.folder, self._segments, offset)
+        return replay_producers(self._storage, self.folder, self._segments, offset, self._written)
 
     def _cut(self, offset: int) -> None:
         offset = max(offset, self.start_offset)
@@ -410,7 +407,7 @@ class Log:
             return
         self._rounds.stop()
         self._planned = None
-        segment, position, end = self._find_end(offset)
+        segment, position, end = self._reader.find_end(offset, self.start_offset)
         producers = self._producers_at(end)
         self._reader.forget()
         self.epochs.truncate_from_end(end)
@@ -448,7 +445,8 @@ class Log:
         except StorageError:
             self.start_offset, self.high_watermark, self._cleaned_to = before
             raise
-        self._drop_when_durable(self._segments.copy(), self._snapshots.offsets)
+        forget = partial(self._snapshots.remove, self._snapshots.offsets)
+        self._dropped.add(self._segments, forget, at_once=then is not None)
         self._install([])
         self.end_offset = offset
         self.unscanned = 0
@@ -467,19 +465,27 @@ class Log:
             self._raise_start(offset, max(bisect_right(self._bases, offset) - 1, 0))
 
     def retain(self, now: Instant) -> int:
+        """Do all of `retaining` now."""
+        return finish(self.retaining(now))
+
+    def retaining(self, now: Instant) -> Steps[int]:
         """Delete the segments that retention by time or size does not keep, and return their number.
 
         Records at or above the high watermark are never deleted. This method also removes idle producers.
         """
-        self.producers.expire(now.wall_ms, self.config.producer_id_expiration_ms)
-        count = count_expired(
-            self._segments,
-            self.config,
-            now_ms=now.wall_ms,
-            start_offset=self.start_offset,
-            end_offset=self.end_offset,
-            high_watermark=self.high_watermark,
-        )
+        yield from self.producers.expiring(now.wall_ms, self.config.producer_id_expiration_ms)
+        yield len(self._segments) * slices.ENTRY
+
+        def expired(config: LogConfig) -> int:
+            offsets = self.start_offset, self.end_offset, self.high_watermark
+            return count_expired(self._segments, config, now.wall_ms, *offsets)
+
+        def loading() -> Work:
+            first = expired(self.config._replace(retention_ms=-1))  # these go whatever their age
+            return loading_candidates(self._segments, self.config, now.wall_ms, first)
+
+        yield from restarting(loading, self._version)
+        count = expired(self.config)
         if count == 0:
             return 0
         if count == len(self._segments):
@@ -487,6 +493,7 @@ class Log:
             self._storage.append(segment.log_path, b"")  # the name of the file saves the next offset
             self._roll(segment)
         self._raise_start(max(self.start_offset, self._bases[count]), count)
+        yield 4 * slices.FILE
         return count
 
     def _raise_start(self, offset: int, count: int) -> None:
@@ -516,48 +523,42 @@ class Log:
         if count:
             gone = self._segments[:count]
             self._install(self._segments[count:])
-            self._drop_when_durable(gone, [])
-
-    def _drop_when_durable(self, segments: list[Segment], snapshots: list[int]) -> None:
-        """Delete files when the new start of the log is durable."""
-        self._dropped += segments
-
-        def drop() -> None:
-            try:
-                for segment in [segment for segment in segments if segment in self._dropped]:
-                    self._dropped.remove(segment)
-                    if segment.base_offset not in self._bases:
-                        segment.remove()
-                self._snapshots.remove(snapshots)
-            except StorageError as error:
-                self._report("warning", f"{self.folder}: {error}; old files are deleted when the log is opened next")
-
-        self._when_durable(drop)
+            self._dropped.add(gone)
 
     # compaction
 
-    def compact(self, now: Instant, budget_bytes: int = 1 << 20) -> bool:
-        """Run the cleaner until it has read about `budget_bytes`. Return whether there is more work.
+    @property
+    def cleaner_waits(self) -> bool:
+        """Whether the cleaner cannot continue before the next sync has ended."""
+        return self._rounds.waits
+
+    def cleaning(self, now: Instant) -> Work:
+        """Run the cleaner until its round has ended, or until `cleaner_waits`.
 
         This does nothing if `cleanup.policy` does not contain `compact`, or if the dirty part of the log is too small.
         """
         try:
-            return self._rounds.run(partial(self._clean, now), budget_bytes)
+            yield from self._rounds.run(partial(self._clean, now))
         except (StorageError, RecordsError) as error:
-            self._uncleanable = isinstance(error, RecordsError)  # another try would give the same error
+            self.uncleanable = isinstance(error, RecordsError)
             self._report("warning", f"{self.folder}: compaction stopped: {error}")
-            return False
+
+    def compact(self, now: Instant, budget_bytes: int = 1 << 20) -> bool:
+        """Do as much of `cleaning` now as a copy of `budget_bytes` costs. Return whether there is more work."""
+        return any(spent > bytes_cost(budget_bytes) for spent in accumulate(self.cleaning(now))) or self.cleaner_waits
 
     def _clean(self, now: Instant) -> Round:
         """Run one round of the cleaner: finish an interrupted round, then clean the segments below the recovery point."""
         for segment, following in pairwise(self._segments.copy()):
-            yield from finish_swap(self._storage, segment, following.base_offset)
-        if not self.config.compacts or self._uncleanable:
+            if segment.log_path.endswith(SWAP):
+                yield from finish_swap(self._storage, segment, following.base_offset)
+                self._reader.forget()
+        if not self.config.compacts or self.uncleanable:
             return
         if self._active is not None and self._written.segment < self._active.base_offset:
-            self.checkpoint()
+            yield from self.checkpointing()
             yield WAIT
-        chosen = choose(
+        chosen = yield from choose(
             self._segments[: bisect_right(self._bases, self._written.segment)],
             self.config,
             cleaned_to=self._cleaned_to,
@@ -577,6 +578,7 @@ class Log:
             producers=self.producers,
             known_to=min(self._snapshots.offsets, default=0),
             replace=self._replace,
+            renamed=self._reader.forget,
         )
         yield from cleaner.run()
         self._forget_aborted(cleaner.without_records)
@@ -590,5 +592,8 @@ class Log:
             self.producers.forget_aborted(markers)
 
     def _replace(self, old: list[Segment], new: Segment) -> None:
-        index = self._segments.index(old[0])
-        self._install([*self._segments[:index], new, *self._segments[index + len(old) :]])
+        first = bisect_left(self._bases, old[0].base_offset)
+        self._segments[first : first + len(old)] = [new]
+        del self._bases[first + 1 : first + len(old)]
+        self.size_bytes += new.size - sum(segment.size for segment in old)
+        self._reader.forget()

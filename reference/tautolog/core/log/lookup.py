@@ -1,4 +1,7 @@
-"""Finds records by timestamp (ListOffsets): the first record at or after a time, and the record with the largest timestamp."""
+"""Finds records by timestamp (ListOffsets): the first record at or after a time, and the record with the largest timestamp.
+
+A search may pass many segments and decode a batch with millions of records, so it yields its costs. The segments must not change meanwhile.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +11,12 @@ from typing import NamedTuple
 
 from tautolog.core.log.segment import Segment
 from tautolog.core.messages._base import Buffer
-from tautolog.core.records.batch import Batch
-from tautolog.core.records.record import batch_records
+from tautolog.core.records.batch import Batch, wrapped
+from tautolog.core.records.codecs import unpacked
+from tautolog.core.records.record import spans
+from tautolog.core.records.timestamps import mend
+from tautolog.core.slices import ENTRY, FILE, RECORD
+from tautolog.core.steps import SPAN, Steps, bytes_cost
 
 
 class TimestampOffset(NamedTuple):
@@ -20,53 +27,61 @@ class TimestampOffset(NamedTuple):
     leader_epoch: int
 
 
-def first_at(segments: Sequence[Segment], timestamp: int, start_offset: int) -> TimestampOffset | None:
+def first_at(segments: Sequence[Segment], timestamp: int, start_offset: int) -> Steps[TimestampOffset | None]:
     """Return the first record at or above `start_offset` with this timestamp or a later one."""
     for segment in segments:
+        yield from segment.loading_times()
+        yield ENTRY
         if segment.largest[0] < timestamp:
             continue
         older = segment.times.before(timestamp)
-        from_offset = max(start_offset, segment.base_offset + older)
-        for _, batch, chunk in segment.walk(from_offset):
-            if batch.max_timestamp >= timestamp and batch.last_offset >= start_offset:
-                found = _first_in(batch, chunk, timestamp, start_offset)
+        yield FILE
+        for _, batch, chunk in segment.walk(max(start_offset, segment.base_offset + older)):
+            yield RECORD + bytes_cost(batch.size) + mend(chunk, batch)
+            if batch.max_timestamp >= timestamp:
+                found = yield from _search(batch, chunk, start_offset, timestamp, first=True)
                 if found is not None:
                     return found
     return None
 
 
-def newest(segments: Sequence[Segment], start_offset: int) -> TimestampOffset | None:
+def newest(segments: Sequence[Segment], start_offset: int) -> Steps[TimestampOffset | None]:
     """Return the record at or above `start_offset` with the largest timestamp, or the first one of them."""
-    best: TimestampOffset | None = None
     for segment in segments:
+        yield from segment.loading_times()
+        yield ENTRY
+    best: TimestampOffset | None = None
+    for segment in sorted(segments, key=lambda segment: -segment.largest[0]):  # so that most segments are not read
         timestamp, offset = segment.largest
-        if timestamp <= (best.timestamp if best else -1):
+        if timestamp < (best.timestamp if best else 0):
+            break
+        if best and timestamp == best.timestamp and segment.base_offset > best.offset:
             continue
+        yield FILE
         # if the log starts inside this segment, the largest timestamp may be below the start: then search all batches
         cut = segment.base_offset < start_offset
-        batches = segment.walk(start_offset) if cut else islice(segment.walk(offset), 1)
-        for _, batch, chunk in batches:
-            found = _newest_in(batch, chunk, start_offset)
-            if found is not None and found.timestamp > (best.timestamp if best else -1):
-                best = found
+        for _, batch, chunk in segment.walk(start_offset) if cut else islice(segment.walk(offset), 1):
+            yield RECORD + bytes_cost(batch.size) + mend(chunk, batch)
+            least = 0 if best is None else best.timestamp + (batch.base_offset > best.offset)
+            if batch.max_timestamp >= least:
+                best = (yield from _search(batch, chunk, start_offset, least, first=False)) or best
     return best
 
 
-def _first_in(batch: Batch, chunk: Buffer, timestamp: int, start_offset: int) -> TimestampOffset | None:
+def _search(
+    batch: Batch, chunk: Buffer, start_offset: int, least: int, *, first: bool
+) -> Steps[TimestampOffset | None]:
+    """Return the `first` record of a batch with at least this timestamp, or else the newest one of them."""
     if batch.log_append_time:
         return TimestampOffset(batch.max_timestamp, max(batch.base_offset, start_offset), batch.leader_epoch)
-    for record in batch_records(chunk, batch):
-        if record.timestamp >= timestamp and record.offset >= start_offset:
-            return TimestampOffset(record.timestamp, record.offset, batch.leader_epoch)
-    return None
-
-
-def _newest_in(batch: Batch, chunk: Buffer, start_offset: int) -> TimestampOffset | None:
-    latest = batch.max_timestamp
-    if batch.log_append_time:
-        return TimestampOffset(latest, max(batch.base_offset, start_offset), batch.leader_epoch)
-    best: TimestampOffset | None = None
-    for record in batch_records(chunk, batch):
-        if record.offset >= start_offset and (best is None or record.timestamp > best.timestamp):
-            best = TimestampOffset(record.timestamp, record.offset, batch.leader_epoch)
-    return best
+    chunk, batch = unpacked(chunk, batch)
+    yield bytes_cost(batch.size)
+    found = None
+    for span in spans(chunk, batch):
+        timestamp, offset = wrapped(batch.base_timestamp + span.timestamp_delta), batch.base_offset + span.offset_delta
+        if timestamp >= least and offset >= start_offset:
+            found, least = TimestampOffset(timestamp, offset, batch.leader_epoch), timestamp + 1
+            if first:
+                break
+        yield SPAN
+    return found

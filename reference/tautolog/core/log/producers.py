@@ -11,13 +11,14 @@ recognised after a restart, too. Kafka answers OUT_OF_ORDER_SEQUENCE_NUMBER.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Set as AbstractSet
-from operator import attrgetter
+from itertools import starmap
 from struct import Struct, error
 from typing import Final, NamedTuple
 
 from tautolog.core.errors import ErrorCode
+from tautolog.core.log.aborted import LAST_OFFSET, Aborted, AbortedIndex
 from tautolog.core.messages._base import Buffer
 from tautolog.core.protections import Protection
 from tautolog.core.records.batch import MAX_SEQUENCE, NO_SEQUENCE, Batch
@@ -25,6 +26,8 @@ from tautolog.core.records.control import ControlType, EndMarker, read_end_marke
 from tautolog.core.records.crc32c import crc32c
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import batch_records
+from tautolog.core.slices import ENTRY, Work
+from tautolog.core.steps import SPAN, finish
 
 BATCHES_KEPT: Final = 5
 """A producer may have this number of requests in flight. An older repeated batch counts as a gap."""
@@ -50,18 +53,18 @@ class ProducerBatch(NamedTuple):
     timestamp: int
 
 
-class Aborted(NamedTuple):
-    """An aborted transaction in the log. `last_offset` is the offset of its marker."""
-
-    producer_id: int
-    first_offset: int
-    last_offset: int
-
-
 class Producer:
     """The state of one producer id. `current_txn_first_offset` is -1 if no transaction is open."""
 
-    __slots__ = ("batches", "coordinator_epoch", "current_txn_first_offset", "epoch", "last_timestamp", "producer_id")
+    __slots__ = (
+        "batches",
+        "coordinator_epoch",
+        "current_txn_first_offset",
+        "encoded",
+        "epoch",
+        "last_timestamp",
+        "producer_id",
+    )
 
     def __init__(self, producer_id: int) -> None:
         self.producer_id = producer_id
@@ -70,31 +73,51 @@ class Producer:
         self.last_timestamp = -1
         self.coordinator_epoch = -1
         self.current_txn_first_offset = NO_OFFSET
+        self.encoded: tuple[bytes, bytes] | None = None
+        """Its two parts of a snapshot, until it changes. So a snapshot encodes only the producers that were active."""
 
     @property
     def last_sequence(self) -> int:
         """The sequence number of the last record, or -1 if there is no record in this epoch."""
         return self.batches[-1].last_sequence if self.batches else NO_SEQUENCE
 
+    def encode(self) -> tuple[bytes, bytes]:
+        """Return its entry in a snapshot, and its batches before the last one."""
+        last = self.batches[-1] if self.batches else None
+        entry = _ENTRY.pack(
+            self.producer_id,
+            self.epoch,
+            self.last_sequence,
+            last.last_offset if last else NO_OFFSET,
+            last.last_offset - last.base_offset if last else 0,
+            self.last_timestamp,
+            self.coordinator_epoch,
+            self.current_txn_first_offset,
+        )
+        self.encoded = entry, b"".join([_OLDER.pack(self.producer_id, *older) for older in self.batches[:-1]])
+        return self.encoded
+
 
 class ProducerStates:
     """All producers of one log. `changed` means that the newest snapshot is out of date."""
 
-    __slots__ = ("_ended", "_open", "aborted", "changed", "producers")
+    __slots__ = ("_ended", "_index", "_open", "aborted", "changed", "producers")
 
     def __init__(self) -> None:
         self.producers: dict[int, Producer] = {}
         self.aborted: list[Aborted] = []
         """In the order of their markers."""
         self.changed = False
-        self._open: dict[int, int] = {}  # producer id -> first offset of its open transaction; oldest first
-        self._ended: deque[tuple[int, int]] = deque()  # marker and first offset of transactions that ended lately
+        self._index = AbortedIndex()
+        self._open: OrderedDict[int, int] = OrderedDict()  # producer id -> first offset of its open transaction
+        self._ended: deque[tuple[int, int]] = deque()
+        """Marker and first offset of transactions that ended lately. Both ascend, so the first entry decides the stable offset."""
 
     def check(self, batch: Batch) -> ErrorCode | ProducerBatch:
         """Check a batch of a client. Return NONE, an error, or the batch in the log that it repeats."""
         known = self.producers.get(batch.producer_id)
         if known is None:
-            return ErrorCode.NONE
+            return ErrorCode.INVALID_PRODUCER_EPOCH if batch.producer_epoch < -1 else ErrorCode.NONE
         first, last = batch.base_sequence, batch.last_sequence
         if batch.producer_epoch == known.epoch:
             for entry in known.batches:
@@ -167,33 +190,38 @@ class ProducerStates:
         known.current_txn_first_offset = NO_OFFSET
         first_offset = self._open.pop(batch.producer_id, None)
         if first_offset is not None:
+            while self._ended and self._ended[-1][1] > first_offset:
+                self._ended.pop()
             self._ended.append((batch.base_offset, first_offset))
             if marker.type is ControlType.ABORT:
                 self.aborted.append(Aborted(batch.producer_id, first_offset, batch.base_offset))
+                self._index.add(self.aborted[-1])
 
     def _at_epoch(self, batch: Batch) -> Producer:
         self.changed = True
         known = self.producers.get(batch.producer_id)
         if known is None:
             known = self.producers[batch.producer_id] = Producer(batch.producer_id)
+        known.encoded = None
         if known.epoch != batch.producer_epoch:
             known.epoch = batch.producer_epoch
             known.batches.clear()
         return known
 
     def expire(self, wall_ms: int, expiration_ms: int) -> None:
+        """Do all of `expiring` now."""
+        finish(self.expiring(wall_ms, expiration_ms))
+
+    def expiring(self, wall_ms: int, expiration_ms: int) -> Work:
         """Remove producers without an open transaction that were idle for `expiration_ms`.
 
         The model `transactions` calls this `expire_producer_state`.
         """
-        idle = [
-            known.producer_id
-            for known in self.producers.values()
-            if known.current_txn_first_offset < 0 and wall_ms - known.last_timestamp >= expiration_ms
-        ]
-        for producer_id in idle:
-            del self.producers[producer_id]
-            self.changed = True
+        for known in list(self.producers.values()):
+            if known.current_txn_first_offset < 0 and wall_ms - known.last_timestamp >= expiration_ms:
+                self.producers.pop(known.producer_id, None)
+                self.changed = True
+            yield ENTRY
 
     def last_stable_offset(self, high_watermark: int) -> int:
         """Return the offset below which all transactions have ended (KIP-98).
@@ -202,64 +230,60 @@ class ProducerStates:
         """
         while self._ended and self._ended[0][0] < high_watermark:
             self._ended.popleft()
-        first_open = next(iter(self._open.values()), high_watermark)
-        return min(high_watermark, first_open, *(first_offset for _, first_offset in self._ended))
+        stable = min(high_watermark, self._ended[0][1]) if self._ended else high_watermark
+        return min(stable, next(iter(self._open.values()))) if self._open else stable
 
     def aborted_between(self, start_offset: int, end_offset: int) -> list[Aborted]:
         """Return the aborted transactions with records in a part of the log."""
-        first = bisect_left(self.aborted, start_offset, key=attrgetter("last_offset"))
-        return [ended for ended in self.aborted[first:] if ended.first_offset < end_offset]
+        return self._index.between(start_offset, end_offset)
 
     def was_aborted(self, batch: Batch) -> bool:
-        """Whether a batch belongs to an aborted transaction."""
-        found = self.aborted_between(batch.base_offset, batch.next_offset) if batch.is_transactional else []
-        return any(ended.producer_id == batch.producer_id for ended in found)
+        """Whether a batch or a marker belongs to an aborted transaction."""
+        return batch.is_transactional and self._index.covers(batch.producer_id, batch.base_offset)
 
-    def last_batches(self) -> dict[int, tuple[int, int]]:
-        """The last offset of each producer's records, or -1 if there is no record in its epoch, and its epoch."""
-        return {
-            known.producer_id: (known.batches[-1].last_offset if known.batches else NO_OFFSET, known.epoch)
-            for known in self.producers.values()
-        }
+    def is_last(self, batch: Batch) -> bool:
+        """Whether only this batch has the last sequence number of its producer, or its epoch."""
+        known = self.producers.get(batch.producer_id)
+        if known is None:
+            return False
+        if known.batches:
+            return known.batches[-1].last_offset == batch.last_offset
+        return batch.is_control and batch.producer_epoch == known.epoch
 
     def forget_aborted(self, markers: AbstractSet[int]) -> None:
         """Forget the aborted transactions that end at these offsets, because the log has no records of them."""
         self.aborted = [ended for ended in self.aborted if ended.last_offset not in markers]
+        self._index = AbortedIndex(self.aborted)
 
     def forget_before(self, start_offset: int) -> None:
         """Forget the aborted transactions below the start of the log."""
-        del self.aborted[: bisect_left(self.aborted, start_offset, key=attrgetter("last_offset"))]
+        count = bisect_left(self.aborted, start_offset, key=LAST_OFFSET)
+        self._index.forget_before(self.aborted[:count], start_offset)
+        del self.aborted[:count]
 
     def clear(self) -> None:
         """Remove all producers."""
         self.changed = self.changed or bool(self.producers)
         self.producers.clear()
         self.aborted.clear()
+        self._index = AbortedIndex()
         self._open.clear()
         self._ended.clear()
 
+    def encoding(self) -> Work:
+        """Do most of the work of the next `encode`, which must see all producers in one step."""
+        for known in [known for known in self.producers.values() if known.encoded is None]:
+            known.encode()
+            yield SPAN
+
     def encode(self) -> bytes:
         """Return the content of a snapshot file."""
-        out = bytearray(_HEADER.pack(_VERSION, 0, len(self.producers)))
-        older: list[bytes] = []
-        for known in self.producers.values():
-            last = known.batches[-1] if known.batches else None
-            out += _ENTRY.pack(
-                known.producer_id,
-                known.epoch,
-                known.last_sequence,
-                last.last_offset if last else NO_OFFSET,
-                last.last_offset - last.base_offset if last else 0,
-                known.last_timestamp,
-                known.coordinator_epoch,
-                known.current_txn_first_offset,
-            )
-            older += [_OLDER.pack(known.producer_id, *entry) for entry in known.batches[:-1]]
-        out += _COUNT.pack(len(older)) + b"".join(older)
-        if self.aborted:
-            out += _COUNT.pack(len(self.aborted)) + b"".join(_ABORTED.pack(*ended) for ended in self.aborted)
-        out[2:6] = crc32c(memoryview(out)[_CRC_COVERS:]).to_bytes(4, "big")
-        return bytes(out)
+        parts = [known.encoded or known.encode() for known in self.producers.values()]
+        older = b"".join([part[1] for part in parts])
+        out = bytearray(_HEADER.pack(_VERSION, 0, len(parts)))
+        out += b"".join([part[0] for part in parts])
+        out += _COUNT.pack(len(older) // _OLDER.size) + older
+        return _sealed(out, list(starmap(_ABORTED.pack, self.aborted)))
 
     def load(self, content: Buffer) -> bool:
         """Read a snapshot of Kafka or Tautolog. Return False if it is damaged; there are no producers then."""
@@ -283,7 +307,8 @@ class ProducerStates:
             self.clear()
             return False
         open_at = [(known.current_txn_first_offset, known.producer_id) for known in self.producers.values()]
-        self._open = {producer_id: offset for offset, producer_id in sorted(open_at) if offset >= 0}
+        self._open = OrderedDict((producer_id, offset) for offset, producer_id in sorted(open_at) if offset >= 0)
+        self._index = AbortedIndex(self.aborted)
         return True
 
     def _load_entry(
@@ -316,3 +341,26 @@ class ProducerStates:
             self.producers[producer_id].batches.insert(-1, ProducerBatch(*fields))
             position += _OLDER.size
         return position
+
+
+def without_aborted(content: Buffer, markers: AbstractSet[int]) -> bytes | None:
+    """Return a snapshot without the aborted transactions that end at `markers`. None if it has none at all, or is damaged."""
+    try:
+        version, crc, count = _HEADER.unpack_from(content)
+        if version != _VERSION or crc != crc32c(memoryview(content)[_CRC_COVERS:]):
+            return None
+        end = _HEADER.size + count * _ENTRY.size
+        end += _COUNT.size + _COUNT.unpack_from(content, end)[0] * _OLDER.size
+        aborted = _ABORTED.iter_unpack(content[end + _COUNT.size :])
+    except error:
+        return None
+    kept = [_ABORTED.pack(*ended) for ended in aborted if ended[2] not in markers]
+    return _sealed(bytearray(content[:end]), kept) if end < len(content) else None
+
+
+def _sealed(out: bytearray, aborted: list[bytes]) -> bytes:
+    """Complete a snapshot with its aborted transactions and its checksum."""
+    if aborted:
+        out += _COUNT.pack(len(aborted)) + b"".join(aborted)
+    out[2:6] = crc32c(memoryview(out)[_CRC_COVERS:]).to_bytes(4, "big")
+    return bytes(out)

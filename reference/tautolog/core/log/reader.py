@@ -21,6 +21,7 @@ from tautolog.core.records.batch import HEADER_SIZE, OVERHEAD, Batch
 _HEADER: Final = Struct(">qi11xi")
 """Base offset, length and last offset delta."""
 _POSITIONS_KEPT: Final = 64
+_BOUNDED_FROM: Final = 1 << 16
 _SHARED_FROM: Final = 4096
 """Smaller results are not shared, because another read is cheaper."""
 
@@ -28,10 +29,22 @@ _SHARED_FROM: Final = 4096
 class Reader:
     """Reads `segments` with the base offsets `bases`. Call `forget` after a segment was truncated, replaced or removed."""
 
-    __slots__ = ("_bases", "_last", "_last_end", "_last_request", "_positions", "_segments", "_storage", "read_end")
+    __slots__ = (
+        "_bases",
+        "_last",
+        "_last_end",
+        "_last_request",
+        "_positions",
+        "_segments",
+        "_storage",
+        "read_end",
+        "version",
+    )
 
     def __init__(self, storage: Storage, segments: list[Segment], bases: list[int]) -> None:
         self.read_end = self._last_end = 0
+        self.version = 0
+        """Changes when positions in the files, or their names, are no longer valid."""
         self._storage = storage
         self._segments = segments
         self._bases = bases
@@ -41,6 +54,7 @@ class Reader:
 
     def forget(self) -> None:
         """Clear the caches, because the segments have changed."""
+        self.version += 1
         self._positions.clear()
         self._last = None
 
@@ -60,7 +74,11 @@ class Reader:
             if place is None:
                 return b""
         segment, position = place
-        data = self._storage.read(segment.log_path, position, min(max(max_bytes, HEADER_SIZE), segment.size - position))
+        length = min(max_bytes, segment.size - position)
+        if length > _BOUNDED_FROM:  # do not read far beyond `end_offset`, for example behind an open transaction
+            beyond = segment.index.around(end_offset - segment.base_offset)[1]
+            length = length if beyond < 0 else min(length, beyond + HEADER_SIZE - position)
+        data = self._storage.read(segment.log_path, position, max(length, HEADER_SIZE))
         size, next_offset = self._whole_batches(segment, position, data, min(len(data), max_bytes), end_offset)
         if size == 0:
             if not at_least_one or len(data) < HEADER_SIZE:
@@ -119,15 +137,38 @@ class Reader:
         if len(positions) > _POSITIONS_KEPT:
             del positions[next(iter(positions))]
 
+    def segments_from(self, offset: int) -> Iterator[Segment]:
+        """Yield the segment that contains `offset`, and the later ones."""
+        index = max(bisect_right(self._bases, offset) - 1, 0)
+        while index < len(self._segments):
+            yield self._segments[index]
+            index += 1
+
     def find(self, offset: int) -> tuple[Segment, int] | None:
         """Return the segment and the position of the batch that contains `offset`, or of the next batch."""
-        for segment in self._segments[max(bisect_right(self._bases, offset) - 1, 0) :]:
+        for segment in self.segments_from(offset):
             for position, _, _ in segment.walk(offset):
                 return segment, position
         return None
 
+    def find_end(self, offset: int, start_offset: int) -> tuple[Segment, int, int]:
+        """Find the end of a log that is truncated to `offset`: its last segment, the position there, and the end offset."""
+        segment = next(self.segments_from(offset))
+        found = next(segment.walk(offset), None)
+        if found is None:
+            return segment, segment.size, offset
+        return segment, found[0], max(min(found[1].base_offset, offset), start_offset)
+
     def batches(self, from_offset: int) -> Iterator[tuple[Batch, Buffer]]:
-        """Yield all batches from the one that contains `from_offset`, each with the buffer for `batch.position`."""
-        for segment in self._segments[max(bisect_right(self._bases, from_offset) - 1, 0) :]:
-            for _, batch, chunk in segment.walk(from_offset):
+        """Yield all batches from the one that contains `from_offset`, each with the buffer for `batch.position`.
+
+        The caller may pause. If the segments have changed meanwhile, the next offset is searched again.
+        """
+        version = None
+        while version != self.version:
+            version, start = self.version, from_offset
+            for _, batch, chunk in (found for segment in self.segments_from(start) for found in segment.walk(start)):
+                from_offset = batch.next_offset
                 yield batch, chunk
+                if version != self.version:
+                    break

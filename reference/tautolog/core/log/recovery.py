@@ -30,21 +30,33 @@ from tautolog.core.log.segment import (
 )
 from tautolog.core.ports import Instant, Storage
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.records.timestamps import mend
 
 
-def replay_producers(storage: Storage, folder: str, segments: list[Segment], end_offset: int) -> ProducerStates:
-    """Build the states of all producers at `end_offset`, from the best snapshot and the batches after it."""
+def replay_producers(
+    storage: Storage, folder: str, segments: list[Segment], end_offset: int, checkpoint: Checkpoint | None = None
+) -> ProducerStates:
+    """Build the states of all producers at `end_offset`, from the best snapshot and the batches after it.
+
+    No producer has changed between the snapshot of a `checkpoint` and its recovery point, so these batches are not read.
+    """
     states = ProducerStates()
-    from_offset = 0
+    snapshot = -1
     for offset in reversed(offsets_of(storage.list(folder), SNAPSHOT)):
         path = file_name(folder, offset, SNAPSHOT)
         if offset <= end_offset and states.load(storage.read(path, 0, storage.size(path))):
-            from_offset = offset
+            snapshot = offset
             break
+    from_offset = max(snapshot, 0)
+    if checkpoint is not None and checkpoint.snapshot == snapshot and checkpoint.recovery_point <= end_offset:
+        from_offset = max(from_offset, checkpoint.recovery_point)
     starts = [segment.base_offset for segment in segments]
     for segment in segments[max(bisect_right(starts, from_offset) - 1, 0) :]:
         for _, batch, chunk in segment.walk(from_offset):
-            if batch.base_offset >= from_offset and batch.last_offset < end_offset:
+            if batch.last_offset >= end_offset:
+                break
+            if batch.base_offset >= from_offset:
+                mend(chunk, batch)
                 states.observe(batch, chunk)
     states.changed = True
     return states
@@ -149,10 +161,10 @@ class Recovery:
         return []
 
     def _find_segments(self, bases: list[int], names: list[str]) -> None:
-        indexed = [base for base in offsets_of(names, INDEX) if f"{base:020d}{TIMEINDEX}" in names]
+        indexed, kept = set(offsets_of(names, INDEX)) & set(offsets_of(names, TIMEINDEX)), set(bases)
         for suffix in (INDEX, TIMEINDEX):
             for base in offsets_of(names, suffix):
-                if base not in bases:
+                if base not in kept:
                     self._storage.remove(file_name(self._folder, base, suffix))
         for base, following in zip(bases, [*bases[1:], None] if bases else [], strict=True):
             segment = Segment(
@@ -249,6 +261,7 @@ class Recovery:
             for at, batch, chunk in scan(self._storage, segment.log_path, position, size, verify=True):
                 if not end <= batch.base_offset <= batch.last_offset <= highest:
                     raise RecordsError(f"offset {batch.base_offset} follows {end - 1}")
+                mend(chunk, batch)
                 if batch.leader_epoch > epochs.latest:
                     epochs.assign(batch.leader_epoch, batch.base_offset)
                 if batch.producer_id >= 0 and batch.base_offset >= states_from:

@@ -11,12 +11,12 @@ from collections.abc import Sequence
 
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.segment import Segment
+from tautolog.core.slices import ENTRY, Work
 
 
 def count_expired(
     segments: Sequence[Segment],
     config: LogConfig,
-    *,
     now_ms: int,
     start_offset: int,
     end_offset: int,
@@ -46,6 +46,16 @@ def count_expired(
         while deletable(count) and now_ms - newest_ms(segments[count]) > config.retention_ms:
             count += 1
     return count
+
+
+def loading_candidates(segments: Sequence[Segment], config: LogConfig, now_ms: int, first: int) -> Work:
+    """Read the timestamps that `count_expired` will need, from the segment with the index `first` on."""
+    if config.deletes and config.retention_ms >= 0:
+        for segment in segments[first:]:
+            yield from segment.loading_times()
+            yield ENTRY
+            if now_ms - newest_ms(segment) <= config.retention_ms:
+                return
 
 
 def newest_ms(segment: Segment) -> int:

@@ -9,6 +9,7 @@ segments are read when they are used for the first time. Missing or damaged inde
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import islice
 from struct import Struct
 from typing import Final, TypeAlias
 
@@ -16,8 +17,11 @@ from tautolog.core.log.index import OFFSET_ENTRY, TIME_ENTRY, OffsetIndex, TimeI
 from tautolog.core.log.scan import scan
 from tautolog.core.messages._base import Buffer
 from tautolog.core.ports import Storage, StorageError
-from tautolog.core.records.batch import HEADER_SIZE, MAGIC, Batch
+from tautolog.core.records.batch import HEADER, HEADER_SIZE, MAGIC, Batch
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.records.timestamps import DAY_MS, doubtful, mend
+from tautolog.core.slices import FILE, RECORD, Work
+from tautolog.core.steps import bytes_cost, finish
 
 Report: TypeAlias = Callable[[str, str], None]
 
@@ -28,7 +32,8 @@ SNAPSHOT: Final = ".snapshot"
 
 MAX_RELATIVE_OFFSET: Final = 0x7FFFFFFF
 _DIGITS: Final = 20
-_FIRST_TIMESTAMP: Final = Struct(">35xq")
+_SAMPLES: Final = 4
+_SAMPLE_BYTES: Final = 4096 + HEADER_SIZE
 _ENTRY: Final = Struct(">q8xb6xi")
 
 
@@ -62,6 +67,7 @@ class Segment:
         "_max_timestamp",
         "_report",
         "_storage",
+        "_times_checked",
         "base_offset",
         "complete",
         "created_ms",
@@ -89,7 +95,7 @@ class Segment:
         self.created_ms = now_ms
         self.modified_ms = now_ms
         self.complete = False
-        self._indexed = True
+        self._indexed = self._times_checked = True
         self._loaded = True
         self._last_indexed = 0  # the position of the last batch with an index entry
         self._first_timestamp: int | None = None
@@ -103,7 +109,7 @@ class Segment:
         """
         self.size = size
         self.complete = True
-        self._loaded = False
+        self._loaded = self._times_checked = False
         self._indexed = indexed
 
     def path(self, suffix: str) -> str:
@@ -142,8 +148,10 @@ class Segment:
     def first_timestamp(self) -> int:
         """The max timestamp of the first batch, or -1. `segment.ms` counts from it."""
         if self._first_timestamp is None:
-            header = self._storage.read(self.log_path, 0, HEADER_SIZE) if self.size else b""
-            self._first_timestamp = -1 if len(header) < HEADER_SIZE else _FIRST_TIMESTAMP.unpack_from(header)[0]
+            first = next(self._headers(0, HEADER_SIZE), None)
+            self._first_timestamp = (
+                -1 if first is None else first.base_timestamp if doubtful(first) else first.max_timestamp
+            )
         return self._first_timestamp
 
     @property
@@ -208,36 +216,93 @@ class Segment:
 
     def load(self) -> None:
         """Read the indexes into memory if they are not there. Build them again if they do not match the segment."""
-        if self._loaded:
-            return
+        if not self._loaded:
+            finish(self._loading())
+
+    def _loading(self) -> Work:
         index = self._read(INDEX, self._storage.size(self.path(INDEX))) if self._indexed else None
         times = self._read(TIMEINDEX, self._storage.size(self.path(TIMEINDEX))) if self._indexed else None
         if index is None or times is None:
-            self.rebuild("missing")
+            yield from self._rebuilding("missing")
         elif not self.index.load(index, self.size) or not self.times.load(times) or self._lacks_times():
-            self.rebuild("damaged")
+            self.index, self.times = OffsetIndex(), TimeIndex()
+            yield from self._rebuilding("damaged")
         else:
             self._loaded = True
             self._last_indexed = self.index.last_position
             self._max_timestamp, relative = self.times.last
             self._max_offset = self.base_offset + relative
+            yield 2 * FILE + (len(self.index) + len(self.times)) // 4
 
     def _lacks_times(self) -> bool:
-        return not len(self.times) and self.first_timestamp >= 0
+        return not len(self.times) and any(first.max_timestamp >= 0 for first in self._headers(0, HEADER_SIZE))
+
+    def loading_times(self) -> Work:
+        """Load the indexes in slices, before `largest` or `times` decide something. The segment may only grow meanwhile.
+
+        Earlier versions have built the time index from unchecked headers. It is built again if a sample of the batches shows this.
+        """
+        if not self._loaded:
+            yield from self._loading()
+        if not self._times_checked:
+            if self._trusts_wrong_headers():
+                yield from self._rebuilding("has wrong timestamps")
+            self._times_checked = True
+            yield FILE
+
+    def _trusts_wrong_headers(self) -> bool:
+        if self._max_timestamp > self.modified_ms + DAY_MS:
+            for _, batch, chunk in islice(self.walk(self._max_offset), 1):
+                mend(chunk, batch)
+                if batch.max_timestamp < self._max_timestamp:
+                    return True
+        places = [
+            self.index.position_before(self.size * n // _SAMPLES, MAX_RELATIVE_OFFSET)[0] for n in range(_SAMPLES + 1)
+        ]
+        for position in dict.fromkeys(places):
+            for batch in filter(doubtful, self._headers(position, _SAMPLE_BYTES)):
+                older = self.base_offset + self.times.before(batch.base_timestamp)
+                if batch.base_timestamp > self._max_timestamp or batch.last_offset <= older:
+                    return True
+        return False
+
+    def _headers(self, position: int, length: int) -> Iterator[Batch]:
+        """Yield the headers that are in `length` bytes of the file, from a batch at `position` on."""
+        piece = self._storage.read(self.log_path, position, min(length, self.size - position)) if self.size else b""
+        at = 0
+        while at + HEADER_SIZE <= len(piece):
+            batch = Batch(at, *HEADER.unpack_from(piece, at))
+            if batch.magic != MAGIC or batch.size < HEADER_SIZE:
+                return
+            yield batch
+            at += batch.size
 
     def rebuild(self, why: str) -> None:
         """Build the indexes from the batches. Raises `StorageError` if the batches cannot be read."""
-        self._report("info" if why == "missing" else "warning", f"{self.log_path}: index {why}, built again")
-        size, complete = self.size, self.complete
-        self.restart()
+        finish(self._rebuilding(why))
+
+    def _rebuilding(self, why: str) -> Work:
+        """The new indexes grow in a second object, because other steps use this one meanwhile."""
+        self._report("warning" if why == "damaged" else "info", f"{self.log_path}: index {why}, built again")
+        new = Segment(self._storage, self._report, self.folder, self.base_offset, interval=self.interval, now_ms=0)
+        damage = None
         try:
-            for position, batch, _ in scan(self._storage, self.log_path, 0, size, verify=False):
-                self.note(batch, position)
-        except RecordsError as error:
-            raise StorageError(f"{self.log_path} is damaged at position {self.size}: {error}") from None
-        finally:
-            self.size, self.complete = size, complete
-        if complete:
+            while new.size < self.size:
+                for position, batch, chunk in scan(self._storage, self.log_path, new.size, self.size, verify=False):
+                    cost = mend(chunk, batch)
+                    new.note(batch, position)
+                    yield cost + RECORD + bytes_cost(batch.size)
+        except RecordsError as error:  # the batches before the damage stay readable
+            damage = StorageError(f"{self.log_path} is damaged at position {new.size}: {error}")
+        for suffix in (INDEX, TIMEINDEX):
+            if self._storage.size(self.path(suffix)):
+                self._storage.truncate(self.path(suffix), 0)
+        self.index, self.times, self._last_indexed = new.index, new.times, new._last_indexed
+        self._max_timestamp, self._max_offset = new.largest
+        self._loaded = self._times_checked = True
+        if damage is not None:
+            raise damage
+        if self.complete:
             self.finish()
             self.save()
 
@@ -285,7 +350,8 @@ class Segment:
         self._last_indexed = self.index.last_position
         self._max_timestamp, relative = self.times.last
         self._max_offset = self.base_offset + relative
-        for _, batch, _ in scan(self._storage, self.log_path, self._last_indexed, position, verify=False):
+        for _, batch, chunk in scan(self._storage, self.log_path, self._last_indexed, position, verify=False):
+            mend(chunk, batch)
             if batch.max_timestamp > self._max_timestamp:
                 self._max_timestamp, self._max_offset = batch.max_timestamp, batch.last_offset
         for suffix, length in (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from tautolog.core.log.producers import ProducerStates
+from tautolog.core.log.producers import ProducerStates, without_aborted
 from tautolog.core.log.segment import SNAPSHOT, file_name
 from tautolog.core.ports import Storage
 
@@ -40,10 +40,10 @@ class Snapshots:
     def forget_aborted(self, markers: set[int]) -> None:
         """Remove aborted transactions with these markers from all snapshots."""
         for offset in self.offsets:
-            path, states = self._path(offset), ProducerStates()
-            if states.load(self._storage.read(path, 0, self._storage.size(path))):
-                states.forget_aborted(markers)
-                self._storage.replace(path, states.encode())
+            path = self._path(offset)
+            content = without_aborted(self._storage.read(path, 0, self._storage.size(path)), markers)
+            if content is not None:
+                self._storage.replace(path, content)
 
     def _path(self, offset: int) -> str:
         return file_name(self._folder, offset, SNAPSHOT)

@@ -6,8 +6,12 @@ after `kill -9`, however much was written before.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from heapq import nlargest
 from typing import TYPE_CHECKING, Final
+
+from tautolog.core.slices import Work
+from tautolog.core.steps import finish
 
 if TYPE_CHECKING:
     from tautolog.core.log.log import Log
@@ -24,15 +28,21 @@ CHECKPOINTS_AT_ONCE: Final = 32
 class RecoveryWork:
     """The logs of a node. Each has its own count, `unscanned`. `added` is the increase since the last checkpoints."""
 
-    __slots__ = ("added", "logs")
+    __slots__ = ("added", "exceeded", "logs", "start")
 
     def __init__(self) -> None:
         self.logs: dict[Log, None] = {}
         self.added = 0
+        self.exceeded: Callable[[], None] = self._reduce
+        """Called when `added` is above the limit. It begins the checkpoints of `most_unscanned`."""
+        self.start: Callable[[str, Work], object] = lambda _, work: finish(work)
+        """Runs long work of a log. A broker does this in slices."""
 
-    def reduce(self) -> None:
-        """Start a checkpoint of the logs that have the most data to scan."""
+    def most_unscanned(self) -> list[Log]:
+        """Return the logs that need a checkpoint most, and count from 0 again."""
         self.added = 0
-        for log in nlargest(CHECKPOINTS_AT_ONCE, self.logs, key=lambda log: log.unscanned):
-            if log.unscanned:
-                log.checkpoint()
+        return [log for log in nlargest(CHECKPOINTS_AT_ONCE, self.logs, key=lambda log: log.unscanned) if log.unscanned]
+
+    def _reduce(self) -> None:
+        for log in self.most_unscanned():
+            log.checkpoint()

@@ -26,6 +26,8 @@ READ_COMMITTED: Final = 1
 BY_RACK: Final = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 """The value of `replica.selector.class` that sends consumers to a replica in their rack."""
 NO_REPLICA: Final = -1
+LARGEST_ANSWER: Final = 64 << 20
+"""The records in one answer, whatever `fetch.max.bytes` allows. Only a single batch may be larger."""
 _FOLLOWERS_SINCE: Final = 11
 _NAMES_LEADER: Final = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
 
@@ -98,7 +100,7 @@ class Fetches:
         if isinstance(asked, ErrorCode):
             return FetchResponse(0, asked, 0, [], [])
         limits = body.max_bytes, self._config.get_int("fetch.max.bytes"), self._quotas.most(peer, request.client_id)
-        max_bytes = min(limit for limit in limits if limit is not None)
+        max_bytes = min(LARGEST_ANSWER, *(limit for limit in limits if limit is not None))
         replica_id = body.replica_id if version < 15 else body.replica_state.replica_id
         fetch = Fetch(peer, request, asked, max_bytes, replica_id, committed=body.isolation_level == READ_COMMITTED)
         fetch.rack = body.rack_id
@@ -154,7 +156,7 @@ class Fetches:
         """Read each partition in order, within the limits. Only the first batch may be larger than the limits."""
         partitions = self._replicas.partitions
         left = fetch.max_bytes
-        size = 0
+        size = unused = 0
         at_least_one = True
         found = fetch.found = []
         fetch.counts.clear()
@@ -186,6 +188,9 @@ class Fetches:
                     at_least_one = False
                     if self._runtime.traffic is not None:
                         fetch.counts.append((partition.topic_id, length, partition.log.read_end - request.fetch_offset))
+                elif not at_least_one and request.fetch_offset < data.last_stable_offset:
+                    unused += max(limit, 0)  # it has read the start of a batch that does not fit
+                    left = 0 if unused > LARGEST_ANSWER else left
             if data.error_code or data.diverging_epoch is not NO_DIVERGENCE:
                 fetch.urgent = True
             found.append((wanted, data))
@@ -226,7 +231,7 @@ class Fetches:
             if fetch.version < 16 or data.error_code not in _NAMES_LEADER:
                 continue
             topic = self._metadata.image.topics.get(wanted.topic or "")
-            if topic is not None:
+            if topic is not None and wanted.index < len(topic.partitions):
                 state = topic.partitions[wanted.index]
                 data.current_leader = LeaderIdAndEpoch(state.leader, state.leader_epoch)
                 leader = self._metadata.image.brokers.get(state.leader)

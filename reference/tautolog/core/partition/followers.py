@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
@@ -32,6 +33,8 @@ from tautolog.core.timers import Timer
 
 LARGEST_ANSWER: Final = 1 << 20
 """Larger answers would be slower and need more memory."""
+MOST_PARTITIONS: Final = 1000
+"""The partitions in one answer. The follower appends to all of them in one step."""
 
 
 READ_AGAIN_MS: Final = 1000
@@ -254,7 +257,7 @@ class Followers:
         """Return the news for a follower, up to the maximal size of an answer."""
         topics: list[FetchableTopicResponse] = []
         left = session.max_bytes
-        for partition in list(session.behind):
+        for partition in list(islice(session.behind, MOST_PARTITIONS)):
             if left <= 0:
                 break
             wanted = session.positions.get(partition)

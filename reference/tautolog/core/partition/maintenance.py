@@ -1,88 +1,162 @@
 """Periodic work on the logs of this broker: retention, compaction and checkpoints.
 
-The work runs in short steps between the requests. This module decides when; `tautolog.core.log` decides what to
-delete or compact.
+This module decides when; `tautolog.core.log` decides what to delete or compact. Each task is one job of `slices` that takes the partitions
+one after another. So its cost in a step, and the memory of the cleaner, do not grow with their number.
+
+If a task raises an exception, its partition is *set aside*: the log is opened again from its files and goes on to serve clients, but this
+task skips it, because it would fail in the same way. A change of the topic's configs or a restart ends this. An error of the disk is only
+reported, and the next run tries again.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Mapping
-from typing import Final
+from functools import partial
+from typing import Final, TypeAlias
 
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.log.log import Log
 from tautolog.core.log.work import RecoveryWork
+from tautolog.core.node import Durable
 from tautolog.core.partition.partition import Partition
-from tautolog.core.ports import Instant, StorageError
-from tautolog.core.timers import Timers
+from tautolog.core.ports import StorageError
+from tautolog.core.runtime import Runtime
+from tautolog.core.slices import ENTRY, RECORD, Job, Work
+from tautolog.core.steps import Steps
+from tautolog.core.timers import Action
 
-COMPACTION_SLICE_MS: Final = 10
-"""The pause between two slices of compaction, in which requests are served."""
+RETENTION: Final = "retention"
+COMPACTION: Final = "compaction"
+CHECKPOINT: Final = "checkpoint"
+
+Key: TypeAlias = tuple[str, int]
 
 
 class Maintenance:
     """Maintains the logs of `partitions`.
 
-    `now()` returns the time of this step. `work` counts how much a recovery would have to read.
+    `work` counts how much a recovery would have to read. `set_aside` has the failed tasks of each partition. `reload` opens a log again.
     """
 
     def __init__(
         self,
-        partitions: Mapping[tuple[str, int], Partition],
-        timers: Timers,
+        runtime: Runtime,
         config: BrokerConfig,
-        now: Callable[[], Instant],
-        report: Callable[[str, str], None],
+        partitions: Mapping[Key, Partition],
         work: RecoveryWork,
+        set_aside: dict[Key, set[str]],
+        reload: Callable[[Partition], None],
     ) -> None:
-        self._partitions = partitions
-        self._timers = timers
+        self._runtime = runtime
         self._config = config
-        self._now = now
-        self._report = report
+        self._partitions = partitions
         self._work = work
+        self._set_aside = set_aside
+        self._reload = reload
+        self._jobs: dict[str, Job] = {}
+        self._uncleaned: deque[Partition] = deque()
+        work.exceeded = partial(self._begin, CHECKPOINT, self._checkpoints)
+        work.start = runtime.slices.start
 
     def start(self) -> None:
         """Set the timers."""
         config = self._config
-        self._every("log.retention.check.interval.ms", self._retain, first=config.get_int("log.initial.task.delay.ms"))
-        self._every("log.flush.offset.checkpoint.interval.ms", self._work.reduce)
+        retain = partial(self._begin, RETENTION, self._retention)
+        self._every("log.retention.check.interval.ms", retain, first=config.get_int("log.initial.task.delay.ms"))
+        self._every("log.flush.offset.checkpoint.interval.ms", self._work.exceeded)
         if config.get_bool("log.cleaner.enable"):
-            self._after(config.get_int("log.cleaner.backoff.ms"), self._compact)
+            self._clean_later()
 
-    def _after(self, delay_ms: int, action: Callable[[], None]) -> None:
-        self._timers.at(self._now().monotonic_ms + delay_ms, action)
-
-    def _every(self, interval: str, work: Callable[[], None], first: int | None = None) -> None:
+    def _every(self, interval: str, work: Action, first: int | None = None) -> None:
         """Repeat `work`. The broker config `interval` has the time between two runs."""
-        delay_ms = self._config.get_int(interval)
+        delay_ms = max(1, self._config.get_int(interval))  # with 0, the timer would be due again in the same step
 
         def again() -> None:
-            work()
             self._every(interval, work)
+            work()
 
-        self._after(delay_ms if first is None else min(first, delay_ms), again)
+        self._runtime.after(delay_ms if first is None else min(first, delay_ms), again)
 
-    def _retain(self) -> None:
-        for partition in self._partitions.values():
-            try:
-                partition.log.retain(self._now())
-            except StorageError as error:
-                self._report("warning", f"{partition.log.folder}: old segments remain: {error}")
+    def _begin(self, task: str, work: Callable[[], Work]) -> None:
+        """Start a task, unless its last run has not ended yet."""
+        if task not in self._jobs or not self._jobs[task].running:
+            self._jobs[task] = self._runtime.slices.start(task, work())
 
-    def _compact(self, unfinished: list[Partition] | None = None) -> None:
-        """Run one slice of compaction in each log that needs it. Unfinished logs get the next slice after a short pause."""
-        wanted = [p for p in self._partitions.values() if p.log.config.compacts] if unfinished is None else unfinished
-        more = []
-        for partition in wanted:
-            if self._partitions.get((partition.topic, partition.index)) is not partition:
-                continue  # the partition was deleted in the meantime
-            try:
-                if partition.log.compact(self._now()):
-                    more.append(partition)
-            except StorageError as error:
-                self._report("warning", f"{partition.log.folder} was not compacted: {error}")
-        if more:
-            self._after(COMPACTION_SLICE_MS, lambda: self._compact(more))
+    def _retention(self) -> Work:
+        for partition in list(self._partitions.values()):
+            yield from self._guarded(RETENTION, partition, lambda log: log.retaining(self._runtime.now))
+
+    def _checkpoints(self) -> Work:
+        logs = self._work.most_unscanned()
+        partitions = [partition for partition in self._partitions.values() if partition.log in logs]
+        yield ENTRY * len(self._partitions)
+        for partition in partitions:
+            yield from self._guarded(CHECKPOINT, partition, Log.checkpointing)
+
+    # compaction
+
+    def _clean_later(self) -> None:
+        self._runtime.after(max(1, self._config.get_int("log.cleaner.backoff.ms")), self._clean)
+
+    def _clean(self) -> None:
+        if not self._uncleaned:
+            self._uncleaned.extend(one for one in self._partitions.values() if one.log.config.compacts)
+        self._runtime.slices.start(COMPACTION, self._compaction(), self._clean_later)
+
+    def _compaction(self) -> Work:
+        """Run one round in each log. The job ends when a round waits for a sync, and a new one continues."""
+        while self._uncleaned:
+            partition = self._uncleaned[0]
+            ran = yield from self._guarded(COMPACTION, partition, lambda log: log.cleaning(self._runtime.now))
+            if ran and partition.log.cleaner_waits:
+                self._runtime.when_durable(self._clean, Durable.DATA)
+                return
+            if ran and partition.log.uncleanable:
+                self._skip(COMPACTION, partition, "its log is damaged")
+            self._uncleaned.popleft()
+        self._clean_later()
+
+    # failures
+
+    def _guarded(self, task: str, partition: Partition, work: Callable[[Log], Steps[object]]) -> Steps[bool]:
+        """Run a task for one partition. Return False if it was skipped or has failed."""
+        yield RECORD
+        key, log = (partition.topic, partition.index), partition.log
+        if self._partitions.get(key) is not partition or task in self._set_aside.get(key, ()):
+            return False
+        try:
+            for cost in work(log):
+                yield cost
+                if self._partitions.get(key) is not partition or partition.log is not log:
+                    return False  # deleted or opened again in the meantime
+        except StorageError as error:
+            self._runtime.report("warning", f"{log.folder}: {task} is tried again later: {error}")
+        except Exception as error:  # noqa: BLE001  # a failure stays in its partition
+            self._failed(task, partition, error)
         else:
-            # with 0, the timer would be due again in this step, and the step would never end
-            self._after(max(1, self._config.get_int("log.cleaner.backoff.ms")), self._compact)
+            return True
+        return False
+
+    def when_durable(self, key: Key, action: Action) -> None:
+        """Run what the log of this partition has to do after a sync, which mostly is to write its checkpoint."""
+
+        def guarded() -> None:
+            try:
+                action()
+            except Exception as error:  # a failure stays in its partition
+                if key not in self._partitions:
+                    raise
+                self._failed(CHECKPOINT, self._partitions[key], error)
+
+        self._runtime.when_durable(guarded, Durable.DATA)
+
+    def _failed(self, task: str, partition: Partition, error: Exception) -> None:
+        self._runtime.contain(f"the {task} of {partition.topic}-{partition.index}", error)
+        self._skip(task, partition, repr(error))
+        self._reload(partition)
+
+    def _skip(self, task: str, partition: Partition, why: str) -> None:
+        self._set_aside.setdefault((partition.topic, partition.index), set()).add(task)
+        line = f"{partition.topic}-{partition.index} is set aside: no {task} until its configs change or the broker restarts: {why}"
+        self._runtime.report("error", line)

@@ -29,12 +29,12 @@ from tautolog.core.partition import reads
 from tautolog.core.partition.flushes import Flushes
 from tautolog.core.partition.in_sync import InSync
 from tautolog.core.partition.results import Appended, failed
-from tautolog.core.partition.validation import InvalidBatch, check_batch, only_batch, recompressed
+from tautolog.core.partition.validation import Checked, InvalidBatch, check_quickly, checking
 from tautolog.core.ports import Action, Instant, StorageError
 from tautolog.core.protections import Protection
 from tautolog.core.records.batch import (
-    LOG_APPEND_TIME,
     NO_PRODUCER_ID,
+    Batch,
     assign,
     batches,
     check,
@@ -44,6 +44,8 @@ from tautolog.core.records.batch import (
 from tautolog.core.records.control import EndMarker, build_end_marker
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Pair, build
+from tautolog.core.records.timestamps import mend
+from tautolog.core.steps import finish
 
 
 class WaitingConsumer(Protocol):
@@ -363,6 +365,7 @@ class Partition:
         for batch in found:
             if not check(records, batch.position, batch):
                 raise RecordsError(f"the batch at offset {batch.base_offset} is damaged")
+            mend(records, batch)  # an earlier version may have stored it
         if found[0].base_offset < self.log.end_offset:
             raise RecordsError(f"a batch at offset {found[0].base_offset} comes after {self.log.end_offset}")
         self.log.append(records, found, now)
@@ -399,20 +402,26 @@ class Partition:
                     fetch.complete()
             self._stable = stable
 
-    def append(self, records: Buffer | None, now: Instant) -> Appended:
+    def append(self, records: Buffer | None, now: Instant, checked: Checked | None = None) -> Appended:
         """Check a client's batch, write the offset and the leader epoch into it, and append it.
 
-        The transaction coordinator must know the transaction of the batch, if it has one (see `transactions.verification`). A read-only buffer is copied first. Call `announce` after all appends of a request, to inform the waiting
-        fetches.
+        `checked` is the result of `validation.checking`, if the caller has it. The transaction coordinator must know the transaction
+        of the batch, if it has one (see `transactions.verification`). A read-only buffer is copied first. Call `announce` after all
+        appends of a request, to inform the waiting fetches.
         """
-        batch = only_batch(records)
-        if isinstance(batch, InvalidBatch):
-            return self._refused(batch)
-        assert records is not None
         log = self.log
-        refusal = check_batch(records, batch, log.config, now.wall_ms)
-        if refusal is not None:
-            return self._refused(refusal)
+        found = (
+            checked
+            or check_quickly(records, log.config, now.wall_ms)
+            or finish(checking(records, log.config, now.wall_ms))
+        )
+        if isinstance(found, Batch):
+            batch = found
+        elif isinstance(found, InvalidBatch):
+            return self._refused(found)
+        else:
+            batch, records = found[0], found[1] or records
+        assert records is not None
         if batch.producer_id >= 0:
             known = log.producers.check(batch)
             if not isinstance(known, ErrorCode):
@@ -422,11 +431,6 @@ class Partition:
                 )
             if known:
                 return Appended(known, log_start_offset=log.start_offset)
-        if log.config.compression_type != "producer":
-            found = recompressed(records, batch, log.config)
-            if isinstance(found, InvalidBatch):
-                return self._refused(found)
-            records, batch = found
         size = batch.size
         data = records if type(records) is memoryview and len(records) == size else memoryview(records)[:size]
         if data.readonly:
@@ -435,8 +439,6 @@ class Partition:
         if log.config.message_timestamp_type == "LogAppendTime":
             append_time = now.wall_ms
             stamp(data, batch, append_time, log_append_time=True)
-        elif batch.attributes & LOG_APPEND_TIME:
-            stamp(data, batch, batch.max_timestamp, log_append_time=False)
         base_offset = log.end_offset
         assign(data, batch, base_offset, self.leader_epoch)
         try:

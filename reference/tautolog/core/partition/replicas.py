@@ -12,7 +12,7 @@ from collections import OrderedDict
 from contextlib import suppress
 from functools import partial
 from itertools import accumulate
-from typing import Final, TypeAlias
+from typing import Final
 
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs import effective
@@ -26,12 +26,12 @@ from tautolog.core.log.work import RecoveryWork
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.node import Durable
 from tautolog.core.partition.flushes import Flushes, wants_flushes
 from tautolog.core.partition.folders import Folders, folder_of, owned_folders
-from tautolog.core.partition.maintenance import Maintenance
+from tautolog.core.partition.maintenance import Key, Maintenance
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replication import Replication
+from tautolog.core.partition.turns import Turns
 from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.core.runtime import Runtime
 from tautolog.core.slices import BUDGET, ENTRY, FILE, RECORD, Job, Work
@@ -41,8 +41,6 @@ OPEN_AGAIN_MS: Final = 5000
 OPENING: Final = "opening"
 _AT_ONCE: Final = 3 * BUDGET
 """The cost that one change of the metadata may spend on its partitions before the rest goes into slices."""
-
-Key: TypeAlias = tuple[str, int]
 
 
 class Replicas:
@@ -73,6 +71,8 @@ class Replicas:
         self.partitions: dict[Key, Partition] = {}
         self.set_aside: dict[Key, set[str]] = {}
         """The partitions that are set aside, each with the work that has failed: `OPENING`, or a task of `maintenance`."""
+        self._maintenance = Maintenance(runtime, config, self.partitions, self._work, self.set_aside, self.reload)
+        self.turns = Turns(runtime)
         self.replication = Replication(runtime, channel, metadata, config, self.partitions, node_id=node_id)
 
     @property
@@ -131,9 +131,7 @@ class Replicas:
             self._folders.start(owned_folders(self._metadata.image, self._node_id))
         except StorageError as error:
             runtime.report("error", f"the folders of old partitions cannot be renamed: {error}")
-        Maintenance(
-            self.partitions, runtime.timers, self._config, lambda: runtime.now, runtime.report, self._work
-        ).start()
+        self._maintenance.start()
         self.replication.start()
 
     def _update(self, topic: Topic, index: int) -> None:
@@ -184,7 +182,7 @@ class Replicas:
         """Recover a log from its files. If that fails, set the partition aside and try again later."""
         runtime, key = self._runtime, (topic.name, index)
         folder = folder_of(topic.name, topic.topic_id, index)
-        when_durable = partial(runtime.when_durable, after=Durable.DATA)
+        when_durable = partial(self._maintenance.when_durable, key)
         log = Log(runtime.storage, folder, self.log_config(topic), runtime.report, when_durable, self._work)
         try:
             self._folders.make_room(folder)
@@ -281,6 +279,7 @@ class Replicas:
                 if config != partition.log.config:
                     partition.log.config = config
                     self.set_aside.pop((name, partition.index), None)  # the old value may have caused the failure
+                    partition.log.uncleanable = False
                     self._flush_as_configured(partition)
                     if partition.leads:  # fewer replicas may be enough now
                         partition.advance_high_watermark()

@@ -10,6 +10,7 @@ place. There are `max.incremental.fetch.session.cache.slots` places.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
@@ -30,6 +31,8 @@ FINAL_EPOCH: Final = -1
 LAST_EPOCH: Final = 2**31 - 1
 EVICTION_MS: Final = 120_000
 """A new session may replace one that was unused for this time, or a smaller one that is older than this time."""
+MOST_PARTITIONS: Final = 100_000
+"""The partitions of one session. Small requests could add unknown partitions without end, and each later one would look at all."""
 
 Key: TypeAlias = tuple[str | bytes, int]
 """The key of a partition in a session: the topic id or the topic name, depending on the requests, and the index."""
@@ -125,7 +128,8 @@ class Sessions:
     def __init__(self, chance: Chance, slots: Callable[[], int]) -> None:
         self._chance = chance
         self._slots = slots
-        self._sessions: dict[int, FetchSession] = {}  # least recently used first
+        self._sessions: OrderedDict[int, FetchSession] = OrderedDict()  # least recently used first
+        self._settled: dict[int, OrderedDict[int, FetchSession]] = {}  # by size
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -135,8 +139,8 @@ class Sessions:
         by_id = version >= 13
         epoch = body.session_epoch
         if epoch in {INITIAL_EPOCH, FINAL_EPOCH}:
-            if body.session_id != NO_SESSION:
-                self._sessions.pop(body.session_id, None)
+            if body.session_id in self._sessions:
+                self._close(self._sessions[body.session_id])
             return Asked(self, _wanted(body, by_id=by_id), None, starts=epoch == INITIAL_EPOCH, by_id=by_id)
         session = self._sessions.get(body.session_id)
         if session is None:
@@ -146,8 +150,11 @@ class Sessions:
         if session.by_id != by_id:
             return ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR
         _update(session, body)
+        if len(session.wanted) > MOST_PARTITIONS:
+            self._close(session)
+            return ErrorCode.FETCH_SESSION_ID_NOT_FOUND
         if not session.wanted:
-            del self._sessions[session.id]
+            self._close(session)
             return Asked(self, _wanted(body, by_id=by_id), None, starts=False, by_id=by_id)
         self._touch(session, now_ms)
         session.epoch = 1 if epoch == LAST_EPOCH else epoch + 1
@@ -155,6 +162,8 @@ class Sessions:
 
     def open(self, wanted: dict[Key, Wanted], found: Found, now_ms: int, *, by_id: bool) -> int:
         """Start a session with these partitions, and return its id. Return `NO_SESSION` if there is no free place."""
+        if len(wanted) > MOST_PARTITIONS:
+            return NO_SESSION
         if len(self._sessions) >= self._slots() and not self._evict(len(wanted), now_ms):
             return NO_SESSION
         for partition, data in found:
@@ -168,9 +177,23 @@ class Sessions:
 
     def _touch(self, session: FetchSession, now_ms: int) -> None:
         session.used_ms = now_ms
-        session.size = len(session.wanted)
-        session.settled = now_ms - session.created_ms > EVICTION_MS
-        self._sessions[session.id] = self._sessions.pop(session.id)
+        self._sessions.move_to_end(session.id)
+        settled = now_ms - session.created_ms > EVICTION_MS
+        if session.size != len(session.wanted) or session.settled != settled:
+            self._unsettle(session)
+            session.size, session.settled = len(session.wanted), settled
+            if settled:
+                self._settled.setdefault(session.size, OrderedDict())[session.id] = session
+
+    def _unsettle(self, session: FetchSession) -> None:
+        if session.settled:
+            del self._settled[session.size][session.id]
+            if not self._settled[session.size]:
+                del self._settled[session.size]
+
+    def _close(self, session: FetchSession) -> None:
+        self._unsettle(session)
+        del self._sessions[session.id]
 
     def _evict(self, size: int, now_ms: int) -> bool:
         """Make place for a session with `size` partitions.
@@ -181,11 +204,11 @@ class Sessions:
             return False
         victim = next(iter(self._sessions.values()))
         if now_ms - victim.used_ms <= EVICTION_MS:
-            smaller = [session for session in self._sessions.values() if session.settled and session.size < size]
-            if not smaller:
+            smallest = min(self._settled, default=size)
+            if smallest >= size:
                 return False
-            victim = min(smaller, key=lambda session: (session.size, session.id))
-        del self._sessions[victim.id]
+            victim = next(iter(self._settled[smallest].values()))
+        self._close(victim)
         return True
 
 

@@ -1,22 +1,22 @@
 """Checks a client's batch before it is appended, and compresses it if the topic wants this.
 
 The order of the checks is that of Kafka, because the first failed check decides the error. The header is always checked: format,
-size, checksum, kind, compression, base offset, record count, max timestamp and sequence number. The records are checked only in
-these cases:
-
-* their keys, if the topic is compacted, because compaction needs keys;
-* their timestamps, if the max timestamp in the header is out of bounds, or if the topic sets `message.timestamp.before.max.ms`;
-* their number, if they are few or large (`_WALK_RECORDS`, `_WALK_BYTES`).
+size, checksum, kind, compression, base offset, record count and sequence number.
 
 Kafka also parses each record, and corrects the max timestamp in the header. In Python this takes ten times as long as the append of
-small records. So a batch with a valid header and checksum but invalid records may be appended, and consumers then report an error.
-The number of compressed records is not checked.
+small records. So a batch takes a fast path if its header is *plausible*:
+
+* a few records (`_FEW_RECORDS`) fill the batch, and their largest timestamp is that of the header;
+* of more records, the last one has the offset and the timestamp that the header states; if they are large, they fill the batch;
+* a compressed batch is small enough to be checked in this way after its decompression, or it is large and its count and timestamps are possible.
+
+The records of all other batches are read, and so are those that the topic's configs have a rule for. This can be long work (`checking`).
+A batch with a plausible header but invalid records may be appended, and consumers then report an error.
 """
 
 from __future__ import annotations
 
-from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.log.config import ANY_RECORD_BYTES, LogConfig
@@ -31,11 +31,16 @@ from tautolog.core.records.batch import (
     Batch,
     check,
     parse,
+    stamp,
+    wrapped,
 )
-from tautolog.core.records.codecs import packed, plain
+from tautolog.core.records.codecs import Codec, packing, unpacked
 from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import spans
+from tautolog.core.records.record import all_fields
+from tautolog.core.records.timestamps import ABSURD, DAY_MS, ends_as_stated, filled, walk
 from tautolog.core.records.varint import read_varint
+from tautolog.core.slices import BUDGET, ENTRY
+from tautolog.core.steps import Steps, bytes_cost
 
 NO_TIMESTAMP: Final = -1
 ZSTD: Final = 4
@@ -44,8 +49,13 @@ _UP_TO_MAGIC: Final = 17
 _UP_TO_ATTRIBUTES: Final = 23
 _SMALLEST_BATCH: Final = 14
 _SMALLEST_RECORD: Final = 7
-_WALK_RECORDS: Final = 8
-_WALK_BYTES: Final = 512
+_FEW_RECORDS: Final = 16
+_LARGE_RECORD: Final = 512
+_SMALL_COMPRESSED: Final = 8 << 10
+"""The full batches of a busy producer are larger."""
+_PIECE: Final = 2000
+MOST_EXPANDED: Final = 32 << 20
+"""The size that compressed records may have when the broker reads them, unless `max.message.bytes` is larger."""
 _MOST_ERRORS: Final = 1000
 """An answer names at most so many invalid records. A small compressed batch can have millions."""
 
@@ -63,6 +73,9 @@ class InvalidBatch(NamedTuple):
     record_errors: list[tuple[int, str]] | None = None
     before_log: bool = False
 
+
+Checked: TypeAlias = InvalidBatch | tuple[Batch, bytearray | None]
+"""A refusal, or the header of a valid batch with the bytes to append if they are not those of the client."""
 
 _INVALID: Final = InvalidBatch(ErrorCode.INVALID_RECORD)
 _NO_BATCH: Final = InvalidBatch(ErrorCode.INVALID_RECORD, before_log=True)
@@ -114,8 +127,12 @@ def _not_a_batch(records: Buffer, error: RecordsError) -> InvalidBatch:
     return InvalidBatch(error.code, before_log=True)
 
 
-def check_batch(records: Buffer, batch: Batch, config: LogConfig, now_ms: int) -> InvalidBatch | None:
-    """Return the refusal of a batch for a topic with `config` at the time `now_ms`, or None if the batch is valid."""
+def check_quickly(records: Buffer | None, config: LogConfig, now_ms: int) -> InvalidBatch | Batch | None:
+    """Return the refusal or the header of a batch for a topic with `config`, or None if its records must be read."""
+    batch = only_batch(records)
+    if isinstance(batch, InvalidBatch):
+        return batch
+    assert records is not None
     if batch.base_offset:
         return _INVALID
     if batch.size > config.max_message_bytes:
@@ -131,113 +148,133 @@ def check_batch(records: Buffer, batch: Batch, config: LogConfig, now_ms: int) -
         return _INVALID
     if batch.base_sequence < 0 <= batch.producer_id:
         return _INVALID
-    if not compression:
-        body = batch.size - HEADER_SIZE
-        if body < _SMALLEST_RECORD * count:
-            return _INVALID
-        if (count <= _WALK_RECORDS or body >= _WALK_BYTES * count) and not filled(records, batch.size, count):
-            return _INVALID
-    elif config.max_decompressed_message_bytes != ANY_RECORD_BYTES and not _small_records(records, batch, config):
+    if not compression and batch.size - HEADER_SIZE < _SMALLEST_RECORD * count:
         return _INVALID
-    if config.compacts and (refusal := _check_keys(records, batch)):
-        return refusal
-    if config.message_timestamp_type == "LogAppendTime":
-        if attributes & LOG_APPEND_TIME:
-            return _named(ErrorCode.INVALID_TIMESTAMP, [(0, "Only brokers set the timestamp type LogAppendTime")])
-    elif (
-        batch.max_timestamp > now_ms + config.message_timestamp_after_max_ms
-        or config.message_timestamp_before_max_ms != _NEVER_TOO_OLD
-    ) and (refusal := _check_timestamps(records, batch, config, now_ms)):
-        return refusal
-    if batch.size > config.segment_bytes:
-        return InvalidBatch(ErrorCode.RECORD_LIST_TOO_LARGE)
-    return None
-
-
-def recompressed(records: Buffer, batch: Batch, config: LogConfig) -> tuple[Buffer, Batch] | InvalidBatch:
-    """Return a valid batch with the compression that the topic wants (`compression.type`)."""
-    codec = config.codec
-    if codec is None or codec[0] == batch.compression:
-        return records, batch
-    try:
-        records, batch = plain(records, batch)
-    except RecordsError as error:
-        return InvalidBatch(error.code)
-    if not filled(records, batch.size, batch.record_count):
-        return _INVALID
-    records, batch = packed(records, batch, *codec)
-    if batch.size > config.max_message_bytes:
-        return InvalidBatch(ErrorCode.MESSAGE_TOO_LARGE)
-    return (records, batch) if batch.size <= config.segment_bytes else InvalidBatch(ErrorCode.RECORD_LIST_TOO_LARGE)
-
-
-def filled(records: Buffer, end: int, count: int) -> bool:
-    """Whether `count` records fill the batch exactly, from the end of its header to `end`."""
-    position = HEADER_SIZE
-    try:
-        for _ in range(count):
-            length = records[position]
-            if length & 1:  # zigzag: a negative length
-                return False
-            if length < 0x80:
-                position += 1 + (length >> 1)
-                continue
-            byte = records[position + 1]
-            if byte < 0x80:
-                position += 2 + (byte << 6 | (length & 0x7F) >> 1)
-                continue
-            length, position = read_varint(records, position)
-            position += length
-    except (IndexError, RecordsError):
-        return False
-    return position == end
-
-
-def _small_records(records: Buffer, batch: Batch, config: LogConfig) -> bool:
-    """Whether each record of a compressed batch is within `max.decompressed.message.bytes`."""
-    position = HEADER_SIZE
-    try:
-        records, batch = plain(records, batch)
-        for _ in range(batch.record_count):
-            length, position = read_varint(records, position)
-            if not 0 <= length <= config.max_decompressed_message_bytes:
-                return False
-            position += length
-    except (IndexError, RecordsError):
-        return False
-    return True
-
-
-def _check_keys(records: Buffer, batch: Batch) -> InvalidBatch | None:
-    try:
-        records, batch = plain(records, batch)
-        without_key = (index for index, span in enumerate(spans(records, batch)) if span.key_end < 0)
-        missing = list(islice(without_key, _MOST_ERRORS))
-    except RecordsError:
-        return _INVALID
-    if not missing:
+    if config.compacts or attributes & LOG_APPEND_TIME or not _within_bounds(batch, config, now_ms):
         return None
-    return _named(ErrorCode.INVALID_RECORD, [(index, "A record of a compacted topic needs a key") for index in missing])
+    if config.compression_type != "producer" and Codec[config.compression_type] != compression:
+        return None
+    if not (_trusted(batch, config) if compression else _plausible(records, batch)):
+        return None
+    return batch if batch.size <= config.segment_bytes else InvalidBatch(ErrorCode.RECORD_LIST_TOO_LARGE)
 
 
-def _check_timestamps(records: Buffer, batch: Batch, config: LogConfig, now_ms: int) -> InvalidBatch | None:
-    """Compare each record's timestamp with both bounds."""
+def _within_bounds(batch: Batch, config: LogConfig, now_ms: int) -> bool:
+    """Whether all timestamps are allowed if the header is right."""
+    if batch.base_timestamp < NO_TIMESTAMP:
+        return False
+    return (
+        batch.max_timestamp <= now_ms + config.message_timestamp_after_max_ms
+        and config.message_timestamp_before_max_ms == _NEVER_TOO_OLD
+    ) or config.message_timestamp_type == "LogAppendTime"
+
+
+def _plausible(records: Buffer, batch: Batch) -> bool:
+    count = batch.record_count
+    if count <= _FEW_RECORDS:
+        end, delta = walk(records, HEADER_SIZE, count)
+        return end == batch.size and batch.base_timestamp + delta == batch.max_timestamp
+    large = batch.size - HEADER_SIZE >= _LARGE_RECORD * count
+    return ends_as_stated(records, batch) and (not large or filled(records, batch.size, count))
+
+
+def _trusted(batch: Batch, config: LogConfig) -> bool:
+    """Whether a compressed batch is appended without a look at its records."""
+    return (
+        batch.size > _SMALL_COMPRESSED
+        and batch.record_count <= 16 * batch.size  # each record has another offset, and that takes some bits
+        and config.max_decompressed_message_bytes == ANY_RECORD_BYTES
+        and 0 <= batch.max_timestamp - batch.base_timestamp <= (DAY_MS if batch.record_count > 1 else 0)
+    )
+
+
+def checking(records: Buffer | None, config: LogConfig, now_ms: int) -> Steps[Checked]:
+    """Check a batch completely. `records` is not used after the first pause, because the server may use its buffer again."""
+    found = check_quickly(records, config, now_ms)
+    if found is not None:
+        return found if isinstance(found, InvalidBatch) else (found, None)
+    assert records is not None
+    batch = parse(records)
+    data = bytearray(records[: batch.size])
+    try:
+        body, plain = unpacked(data, batch, max(MOST_EXPANDED, config.max_message_bytes))
+    except RecordsError as error:
+        yield BUDGET  # it may have failed only at the limit
+        return InvalidBatch(error.code, str(error)) if error.code is ErrorCode.MESSAGE_TOO_LARGE else _INVALID
+    yield bytes_cost(plain.size)
+    newest = yield from _newest_of_valid(body, plain, batch, config, now_ms)
+    if isinstance(newest, InvalidBatch):
+        return newest
+    if config.message_timestamp_type == "LogAppendTime":
+        if batch.attributes & LOG_APPEND_TIME:
+            return _named(ErrorCode.INVALID_TIMESTAMP, [(0, "Only brokers set the timestamp type LogAppendTime")])
+    elif newest != batch.max_timestamp or batch.attributes & LOG_APPEND_TIME:
+        stamp(data, batch, newest, log_append_time=False)
+    codec = config.codec
+    if codec is not None and codec[0] != batch.compression:
+        data, batch = yield from packing(data, batch, memoryview(body)[plain.position + HEADER_SIZE :], *codec)
+        if batch.size > config.max_message_bytes:
+            return InvalidBatch(ErrorCode.MESSAGE_TOO_LARGE)
+    return (batch, data) if batch.size <= config.segment_bytes else InvalidBatch(ErrorCode.RECORD_LIST_TOO_LARGE)
+
+
+def _newest_of_valid(
+    body: Buffer, plain: Batch, sent: Batch, config: LogConfig, now_ms: int
+) -> Steps[int | InvalidBatch]:
+    """Return the largest timestamp of the records, or their refusal. Read as little of them as is needed."""
+    count = plain.record_count
+    limited = sent.compression and config.max_decompressed_message_bytes != ANY_RECORD_BYTES
+    if config.compacts or limited or not _within_bounds(plain, config, now_ms):
+        return (yield from _parsing(body, plain, config, now_ms, limited=bool(limited)))
+    if sent.compression:  # Kafka checks their offsets, too
+        if count > _FEW_RECORDS and ends_as_stated(body, plain):
+            return plain.max_timestamp
+        return (yield from _parsing(body, plain, config, now_ms, limited=False))
+    position, delta = HEADER_SIZE, -ABSURD
+    for done in range(0, count, _PIECE):
+        position, largest = walk(body, position, min(_PIECE, count - done))
+        if position < 0:
+            return _INVALID
+        delta = max(delta, largest)
+        yield min(_PIECE, count - done) * ENTRY // 2
+    if position != plain.size:
+        return _INVALID
+    if delta == ABSURD or plain.base_timestamp + delta > now_ms + config.message_timestamp_after_max_ms:
+        return (yield from _parsing(body, plain, config, now_ms, limited=False))
+    return max(NO_TIMESTAMP, wrapped(plain.base_timestamp + delta))
+
+
+def _parsing(body: Buffer, batch: Batch, config: LogConfig, now_ms: int, *, limited: bool) -> Steps[int | InvalidBatch]:
+    """Parse each record, and check its key, its timestamp and, if it is `limited`, its size."""
     earliest = now_ms - config.message_timestamp_before_max_ms
     latest = now_ms + config.message_timestamp_after_max_ms
+    keyed, bounded = config.compacts, config.message_timestamp_type != "LogAppendTime"
+    without_key: list[tuple[int, str]] = []
+    outside: list[tuple[int, str]] = []
+    newest = NO_TIMESTAMP
     try:
-        records, batch = plain(records, batch)
-        stamps = (batch.base_timestamp + span.timestamp_delta for span in spans(records, batch))
-        found = (
-            (index, f"Timestamp {stamp} is not within [{earliest}, {latest}]")
-            for index, stamp in enumerate(stamps)
-            if stamp != NO_TIMESTAMP and not earliest <= stamp <= latest
-        )
-        outside = list(islice(found, _MOST_ERRORS))
+        for index, (start, _, delta, _, _, _, key_end, *_) in enumerate(all_fields(body, batch)):
+            if limited and read_varint(body, start)[0] > config.max_decompressed_message_bytes:
+                return _INVALID
+            if keyed and key_end < 0 and len(without_key) < _MOST_ERRORS:
+                without_key.append((index, "A record of a compacted topic needs a key"))
+            timestamp = wrapped(batch.base_timestamp + delta)
+            newest = max(newest, timestamp)
+            if (
+                not earliest <= timestamp <= latest
+                and bounded
+                and timestamp != NO_TIMESTAMP
+                and len(outside) < _MOST_ERRORS
+            ):
+                outside.append((index, f"Timestamp {timestamp} is not within [{earliest}, {latest}]"))
+            if index & 0xFF == 0xFF:
+                yield 0x100 * 2 * ENTRY
     except RecordsError:
         return _INVALID
-    if not outside:
-        return None
-    return _named(ErrorCode.INVALID_TIMESTAMP, outside)
+    yield (batch.record_count & 0xFF) * 2 * ENTRY
+    if without_key:
+        return _named(ErrorCode.INVALID_RECORD, without_key)
+    return _named(ErrorCode.INVALID_TIMESTAMP, outside) if outside else newest
 
 
 def _named(code: ErrorCode, record_errors: list[tuple[int, str]]) -> InvalidBatch:

@@ -1,6 +1,6 @@
 """The header of a record batch, format v2: parse it, check it, and write the fields that the broker sets.
 
-The broker does not decompress batches, because the header has all data that it needs. The header has 61 bytes:
+The header is never compressed, and has all that a log needs to store a batch. It has 61 bytes:
 
     base offset 8 · length 4 · leader epoch 4 · magic 1 · crc 4 · attributes 2 · last offset delta 4 · base timestamp 8 ·
     max timestamp 8 · producer id 8 · producer epoch 2 · base sequence 4 · record count 4
@@ -37,6 +37,7 @@ NO_TIMESTAMP: Final = -1
 NO_PRODUCER_ID: Final = -1
 NO_SEQUENCE: Final = -1
 MAX_SEQUENCE: Final = 0x7FFFFFFF
+MAX_TIMESTAMP: Final = 2**63 - 1
 
 _CRC_AT: Final = 17
 _ATTRIBUTES_AT: Final = 21
@@ -143,6 +144,13 @@ class Batch:
     def __repr__(self) -> str:
         fields = ", ".join(f"{name}={getattr(self, name)}" for name in self.__slots__)
         return f"Batch({fields})"
+
+
+def wrapped(timestamp: int) -> int:
+    """Return a sum or a difference of timestamps as Kafka and its clients compute it: in 64 bits, with overflow."""
+    if -MAX_TIMESTAMP <= timestamp <= MAX_TIMESTAMP:
+        return timestamp
+    return (timestamp + 2**63) % 2**64 - 2**63
 
 
 def parse(buffer: Buffer, position: int = 0) -> Batch:

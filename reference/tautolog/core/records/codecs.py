@@ -1,8 +1,8 @@
 """Compresses and decompresses the records of a batch, in the formats of Kafka's clients.
 
-The header of a batch is never compressed. `plain` returns a copy of a batch whose records can be read, and `packed` compresses a batch. They
-change the size, the compression and the checksum in the header, and nothing else. Records that are damaged or larger than `MOST_BYTES` raise
-`RecordsError`, so a client cannot fill the memory with a few bytes.
+The header of a batch is never compressed. `unpacked` makes the records readable. `plain` and `packed` return a whole batch without and with
+compression. They change the size, the compression and the checksum in the header, and nothing else. Records that are damaged or larger than
+`MOST_BYTES` raise `RecordsError`, so a client cannot fill the memory with a few bytes.
 
 * gzip: one gzip stream;
 * snappy: blocks of 32 KB with a header (the format of Java's snappy library), or one block without a header (librdkafka);
@@ -12,20 +12,23 @@ change the size, the compression and the checksum in the header, and nothing els
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from enum import IntEnum
 from typing import Any, Final
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Buffer
-from tautolog.core.records.batch import COMPRESSION_MASK, HEADER_SIZE, OVERHEAD, Batch, parse
+from tautolog.core.records.batch import COMPRESSION_MASK, HEADER, HEADER_SIZE, OVERHEAD, Batch, parse
 from tautolog.core.records.crc32c import crc32c
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.steps import Steps, bytes_cost, finish
 
 MOST_BYTES: Final = 128 << 20
 
 _SNAPPY_HEADER: Final = b"\x82SNAPPY\x00" + (1).to_bytes(4, "big") * 2
 _SNAPPY_BLOCK: Final = 32 << 10
+_PIECE: Final = 2 * _SNAPPY_BLOCK
+_ZSTD_AT_ONCE: Final = 4 << 20
 
 
 class Codec(IntEnum):
@@ -38,20 +41,46 @@ class Codec(IntEnum):
     zstd = 4
 
 
+def decompress(compression: int, body: Buffer, most_bytes: int = MOST_BYTES) -> Buffer:
+    """Return the records of a batch without their compression. Raises `RecordsError`, also if they have more than `most_bytes`."""
+    if not compression:
+        return body
+    if compression > Codec.zstd:
+        raise RecordsError(f"compression type {compression} is unknown", ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
+    library, name = _library(), Codec(compression).name
+    try:
+        if compression == Codec.snappy:
+            return memoryview(_read_snappy(library, memoryview(body), most_bytes))
+        return memoryview(getattr(library, name).decompress(body, max_output_size=most_bytes))
+    except library.OutputLimitExceededError:
+        text = f"the {name} records have more than {most_bytes} bytes without compression"
+        raise RecordsError(text, ErrorCode.MESSAGE_TOO_LARGE) from None
+    except (library.DecompressionError, ValueError) as error:
+        raise RecordsError(f"the {name} records are damaged: {error}") from None
+
+
+def unpacked(buffer: Buffer, batch: Batch, limit: int | None = None) -> tuple[Buffer, Batch]:
+    """Return the uncompressed records, and a header that describes them. An uncompressed batch is returned unchanged.
+
+    The records are not copied behind the bytes of a header, so its position is negative. They may have `limit` bytes.
+    """
+    if not batch.compression:
+        return buffer, batch
+    body = memoryview(buffer)[batch.position + HEADER_SIZE : batch.position + batch.size]
+    try:
+        records = decompress(batch.compression, body, MOST_BYTES if limit is None else min(limit, MOST_BYTES))
+    except RecordsError as error:
+        raise RecordsError(f"the batch at offset {batch.base_offset}: {error}", error.code) from None
+    header = Batch(-HEADER_SIZE, *HEADER.unpack_from(buffer, batch.position))
+    header.size, header.attributes = HEADER_SIZE + len(records), batch.attributes & ~COMPRESSION_MASK
+    return records, header
+
+
 def plain(buffer: Buffer, batch: Batch) -> tuple[Buffer, Batch]:
     """Return a buffer with the uncompressed batch, and its header. An uncompressed batch is returned unchanged."""
     if not batch.compression:
         return buffer, batch
-    if batch.compression not in _READ:
-        raise RecordsError(f"compression type {batch.compression} is unknown", ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
-    library = _library()
-    body = memoryview(buffer)[batch.position + HEADER_SIZE : batch.position + batch.size]
-    try:
-        records = _READ[batch.compression](library, body)
-    except (library.DecompressionError, ValueError) as error:
-        name = Codec(batch.compression).name
-        raise RecordsError(f"the {name} records of the batch at offset {batch.base_offset}: {error}") from None
-    return _with_body(buffer, batch, records, Codec.uncompressed)
+    return _with_body(buffer, batch, unpacked(buffer, batch)[0], Codec.uncompressed)
 
 
 def packed(buffer: Buffer, batch: Batch, codec: Codec, level: int | None = None) -> tuple[Buffer, Batch]:
@@ -59,10 +88,40 @@ def packed(buffer: Buffer, batch: Batch, codec: Codec, level: int | None = None)
     if not codec:
         return buffer, batch
     body = memoryview(buffer)[batch.position + HEADER_SIZE : batch.position + batch.size]
-    return _with_body(buffer, batch, _WRITE[codec](_library(), body, level), codec)
+    return finish(packing(buffer, batch, body, codec, level))
 
 
-def _with_body(buffer: Buffer, batch: Batch, body: Buffer, codec: Codec) -> tuple[Buffer, Batch]:
+def packing(
+    buffer: Buffer, batch: Batch, body: Buffer, codec: Codec, level: int | None = None
+) -> Steps[tuple[bytearray, Batch]]:
+    """Return a batch with the header in `buffer` and with the uncompressed records `body`, after their compression."""
+    if codec:
+        body = yield from _compressed(memoryview(body), codec, level)
+    return _with_body(buffer, batch, body, codec)
+
+
+def _compressed(body: memoryview, codec: Codec, level: int | None) -> Steps[Buffer]:
+    library = _library()
+    slow = codec is Codec.zstd and (level or 0) > 9
+    effort = 200 if slow else 15 if codec in {Codec.gzip, Codec.lz4} else 3  # compared with a copy
+    if codec is Codec.zstd and len(body) <= (_PIECE if slow else _ZSTD_AT_ONCE):
+        yield effort * bytes_cost(len(body))  # only such a frame states its size, which spares clients a guess
+        return bytes(library.zstd.compress(body, level))
+    compressor: Any
+    if codec is Codec.snappy:
+        compressor = _SnappyCompressor(library)
+    elif codec is Codec.lz4:
+        compressor = library.lz4.Compressor(level=level, content_checksum=False, block_linked=False)
+    else:
+        compressor = getattr(library, codec.name).Compressor(level=level)
+    for start in range(0, len(body), _PIECE):
+        piece = bytes(body[start : start + _PIECE])
+        compressor.compress(piece)
+        yield effort * bytes_cost(len(piece))
+    return bytes(compressor.finish())
+
+
+def _with_body(buffer: Buffer, batch: Batch, body: Buffer, codec: Codec) -> tuple[bytearray, Batch]:
     out = bytearray(buffer[batch.position : batch.position + HEADER_SIZE])
     out += body
     out[8:OVERHEAD] = (len(out) - OVERHEAD).to_bytes(4, "big")
@@ -90,38 +149,27 @@ def _snappy_blocks(body: memoryview) -> Iterator[memoryview]:
         yield body[start:position]
 
 
-def _read_snappy(library: Any, body: memoryview) -> Buffer:
+def _read_snappy(library: Any, body: memoryview, limit: int) -> Buffer:
     out = bytearray()
     for block in _snappy_blocks(body):
-        if len(out) + library.snappy.decompress_raw_len(block) > MOST_BYTES:
-            raise ValueError(f"they are larger than {MOST_BYTES} bytes")
+        length = library.snappy.decompress_raw_len(block)
+        if len(out) + length > limit:
+            raise library.OutputLimitExceededError
         out += library.snappy.decompress_raw(block)
     return out
 
 
-def _write_snappy(library: Any, body: memoryview, _: int | None) -> Buffer:
-    out = bytearray(_SNAPPY_HEADER)
-    for start in range(0, len(body), _SNAPPY_BLOCK):
-        block = bytes(library.snappy.compress_raw(body[start : start + _SNAPPY_BLOCK]))
-        out += len(block).to_bytes(4, "big") + block
-    return out
+class _SnappyCompressor:
+    """Writes the blocks of Java's snappy library, with the methods of the other compressors."""
 
+    def __init__(self, library: Any) -> None:
+        self._library = library
+        self._out = bytearray(_SNAPPY_HEADER)
 
-def _write_lz4(library: Any, body: memoryview, level: int | None) -> Buffer:
-    compressor = library.lz4.Compressor(level=level, content_checksum=False, block_linked=False)
-    compressor.compress(bytes(body))
-    return bytes(compressor.finish())
+    def compress(self, piece: bytes) -> None:
+        for start in range(0, len(piece), _SNAPPY_BLOCK):
+            block = bytes(self._library.snappy.compress_raw(piece[start : start + _SNAPPY_BLOCK]))
+            self._out += len(block).to_bytes(4, "big") + block
 
-
-_READ: Final[dict[int, Callable[[Any, memoryview], Buffer]]] = {
-    Codec.gzip: lambda library, body: library.gzip.decompress(body, max_output_size=MOST_BYTES),
-    Codec.snappy: _read_snappy,
-    Codec.lz4: lambda library, body: library.lz4.decompress(body, max_output_size=MOST_BYTES),
-    Codec.zstd: lambda library, body: library.zstd.decompress(body, max_output_size=MOST_BYTES),
-}
-_WRITE: Final[dict[int, Callable[[Any, memoryview, int | None], Buffer]]] = {
-    Codec.gzip: lambda library, body, level: library.gzip.compress(body, level),
-    Codec.snappy: _write_snappy,
-    Codec.lz4: _write_lz4,
-    Codec.zstd: lambda library, body, level: library.zstd.compress(body, level),
-}
+    def finish(self) -> bytearray:
+        return self._out

@@ -24,8 +24,9 @@ from tautolog.core.records.batch import (
     TRANSACTIONAL,
     Batch,
     batches,
+    wrapped,
 )
-from tautolog.core.records.codecs import plain
+from tautolog.core.records.codecs import unpacked
 from tautolog.core.records.crc32c import crc32c
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.varint import read_unsigned, read_varint, write_varint
@@ -149,12 +150,13 @@ def read_headers(buffer: Buffer, position: int, count: int, end: int) -> Headers
 
 def spans(buffer: Buffer, batch: Batch) -> Iterator[Span]:
     """Return the position of each record in the uncompressed batch at `batch.position`. Their number and size must match the batch."""
-    return map(Span._make, _all_fields(buffer, batch))
+    return map(Span._make, all_fields(buffer, batch))
 
 
-def _all_fields(buffer: Buffer, batch: Batch) -> Iterator[Fields]:
+def all_fields(buffer: Buffer, batch: Batch) -> Iterator[Fields]:
+    """The same as `spans`, but faster, because the fields have no names."""
     if batch.compression:
-        raise InvariantBroken("a compressed batch has no positions of records; use `codecs.plain` first")
+        raise InvariantBroken("a compressed batch has no positions of records; use `codecs.unpacked` first")
     position, limit = batch.position + HEADER_SIZE, batch.position + batch.size
     delta, last_delta = -1, batch.last_offset_delta
     for _ in range(batch.record_count):
@@ -170,14 +172,14 @@ def _all_fields(buffer: Buffer, batch: Batch) -> Iterator[Fields]:
 
 def batch_records(buffer: Buffer, batch: Batch) -> Iterator[Record]:
     """The records of the batch at `batch.position`."""
-    buffer, batch = plain(buffer, batch)
+    buffer, batch = unpacked(buffer, batch)
     base_offset, base_timestamp = batch.base_offset, batch.base_timestamp
     append_time = batch.max_timestamp if batch.log_append_time else None
-    for fields in _all_fields(buffer, batch):
+    for fields in all_fields(buffer, batch):
         _, end, timestamp, delta, _, key_start, key_end, value_start, value_end, count, headers_at = fields
         key = bytes(buffer[key_start:key_end]) if key_end >= 0 else None
         value = bytes(buffer[value_start:value_end]) if value_end >= 0 else None
-        timestamp = base_timestamp + timestamp if append_time is None else append_time
+        timestamp = wrapped(base_timestamp + timestamp) if append_time is None else append_time
         headers = read_headers(buffer, headers_at, count, end) if count else []
         yield Record(base_offset + delta, timestamp, key, value, headers)
 

@@ -1,0 +1,81 @@
+"""Runs the cleaner of one log: chooses the segments of a round, pauses it for syncs, and stops it when the log changes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import pairwise
+
+from tautolog.core.log.compaction import WAIT, Round
+from tautolog.core.log.config import LogConfig
+from tautolog.core.log.retention import newest_ms
+from tautolog.core.log.segment import Segment
+from tautolog.core.ports import WhenDurable
+from tautolog.core.slices import ENTRY, Work
+from tautolog.core.steps import Steps
+
+
+class Rounds:
+    """Runs one round of cleaning at a time. `waits` says that it cannot continue before the next sync has ended."""
+
+    def __init__(self, when_durable: WhenDurable) -> None:
+        self.waits = False
+        self._when_durable = when_durable
+        self._round: Round | None = None
+
+    def run(self, begin: Callable[[], Round]) -> Work:
+        """Continue the current round, or begin one, until it ends, waits or is stopped."""
+        if self.waits:
+            return
+        current = self._round = self._round or begin()
+        while self._round is current:
+            try:
+                cost = next(current)
+            except StopIteration:
+                self._round = None
+                return
+            except BaseException:
+                self._round = None
+                raise
+            if cost == WAIT:
+                self.waits = True
+                self._when_durable(partial(self._continue, current))
+                return
+            yield cost
+
+    def _continue(self, waited: Round) -> None:
+        if self._round is waited:
+            self.waits = False
+
+    def stop(self) -> None:
+        """Stop the current round. The next one completes or repeats its work."""
+        stopped, self._round, self.waits = self._round, None, False
+        if stopped is not None:
+            stopped.close()
+
+
+def choose(
+    segments: Sequence[Segment], config: LogConfig, *, cleaned_to: int, last_stable_offset: int, now_ms: int
+) -> Steps[list[Segment]]:
+    """Return the segments for the next round. There are none if the dirty part is too small."""
+    chosen: list[Segment] = []
+    clean = dirty = 0
+    overdue = False
+    for segment, following in pairwise(segments):
+        if following.base_offset > last_stable_offset:
+            break
+        if config.min_compaction_lag_ms:  # without a lag, a record from the future must not stop the cleaner
+            yield from segment.loading_times()
+            if now_ms - newest_ms(segment) < config.min_compaction_lag_ms:
+                break
+        chosen.append(segment)
+        if following.base_offset <= cleaned_to:
+            clean += segment.size
+        else:
+            yield from segment.loading_times()
+            dirty += segment.size
+            overdue = overdue or now_ms - segment.first_timestamp > config.max_compaction_lag_ms
+        yield ENTRY
+    if dirty and (overdue or dirty > config.min_cleanable_dirty_ratio * (clean + dirty)):
+        return chosen
+    return []

@@ -1,0 +1,91 @@
+"""Writes a batch again for the cleaner: without some of its records, or with a delete horizon (KIP-534)."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Callable, Sequence
+
+from tautolog.core.messages._base import Buffer
+from tautolog.core.records.batch import (
+    COMPRESSION_MASK,
+    DELETE_HORIZON,
+    HEADER_SIZE,
+    NO_TIMESTAMP,
+    Batch,
+    wrapped,
+)
+from tautolog.core.records.record import Span, read_span, seal, spans
+from tautolog.core.records.varint import write_varint
+from tautolog.core.steps import SPAN, Steps, bytes_cost, finish
+
+
+def cleaned_batch(
+    buffer: Buffer, batch: Batch, keeps: Callable[[Span], bool], horizon_ms: int
+) -> Steps[bytearray | bool]:
+    """Return an uncompressed batch with the records that it `keeps`, True if it stays as it is, or False if no record is left.
+
+    A batch that keeps tombstones gets `horizon_ms` if it has no horizon. A wrong max timestamp is corrected.
+    """
+    kept = array("I")  # only positions, because a compressed batch can have millions of records
+    tombstones, newest = False, NO_TIMESTAMP
+    for span in spans(buffer, batch):
+        if keeps(span):
+            kept.append(span.start)
+            tombstones = tombstones or span.value_end < 0
+            newest = max(newest, wrapped(batch.base_timestamp + span.timestamp_delta))
+        yield SPAN
+    if not kept:
+        return False
+    if batch.log_append_time:
+        newest = batch.max_timestamp
+    if tombstones and batch.delete_horizon_ms is None:
+        return (yield from _rewritten(buffer, batch, kept, batch.attributes | DELETE_HORIZON, horizon_ms, newest))
+    if len(kept) == batch.record_count and newest == batch.max_timestamp:
+        return True
+    return (yield from _rewritten(buffer, batch, kept, batch.attributes, batch.base_timestamp, newest))
+
+
+def emptied(batch: Batch) -> bytearray:
+    """Return the batch without its records. It keeps the offsets, the producer and the sequence numbers."""
+    attributes = batch.attributes & ~COMPRESSION_MASK
+    return finish(_rewritten(b"", batch, [], attributes, batch.base_timestamp, batch.max_timestamp))
+
+
+def with_horizon(buffer: Buffer, marker: Batch, horizon_ms: int) -> bytearray:
+    """Return the marker of a transaction so that it can be removed from `horizon_ms` on."""
+    kept = [span.start for span in spans(buffer, marker)]
+    attributes = marker.attributes | DELETE_HORIZON
+    return finish(_rewritten(buffer, marker, kept, attributes, horizon_ms, marker.max_timestamp))
+
+
+def _rewritten(
+    buffer: Buffer, batch: Batch, kept: Sequence[int], attributes: int, base_timestamp: int, max_timestamp: int
+) -> Steps[bytearray]:
+    out = bytearray(HEADER_SIZE)
+    moved, limit = batch.base_timestamp - base_timestamp, batch.position + batch.size
+    for start in kept:
+        _, end, timestamp_delta, offset_delta, tail, *_ = read_span(buffer, start, limit)
+        if moved == 0:
+            out += buffer[start:end]
+        else:
+            body = bytearray(1)
+            write_varint(body, wrapped(timestamp_delta + moved))  # the sum with the new base wraps back
+            write_varint(body, offset_delta)
+            write_varint(out, len(body) + end - tail)
+            out += body
+            out += buffer[tail:end]
+        yield SPAN + bytes_cost(end - start)
+    seal(
+        out,
+        base_offset=batch.base_offset,
+        leader_epoch=batch.leader_epoch,
+        attributes=attributes,
+        last_offset_delta=batch.last_offset_delta,
+        base_timestamp=base_timestamp,
+        max_timestamp=max_timestamp,
+        producer_id=batch.producer_id,
+        producer_epoch=batch.producer_epoch,
+        base_sequence=batch.base_sequence,
+        record_count=len(kept),
+    )
+    return out

@@ -1,0 +1,77 @@
+"""Runs the long part of requests in slices, one request after another.
+
+A few kilobytes of a request can cost seconds: a compressed batch with millions of records, or a search by time in many partitions. Such
+requests wait in one line, so that only one of them holds decompressed records. Most requests are short and never join the line.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable
+from functools import partial
+from itertools import accumulate
+from typing import NamedTuple
+
+from tautolog.core.node import Disconnect, Peer
+from tautolog.core.runtime import Runtime
+from tautolog.core.slices import BUDGET, FILE, Job, Work
+from tautolog.core.timers import Action
+
+
+class _Turn(NamedTuple):
+    peer: Peer
+    work: Work
+    then: Action
+
+
+class Turns:
+    """The line of one broker. `waiting` counts the requests of each connection in it."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self.waiting: Counter[int] = Counter()
+        self._runtime = runtime
+        self._line: deque[_Turn] = deque()
+        self._job: Job | None = None
+
+    def now_or_later(self, peer: Peer, begin: Callable[[], Work], then: Action) -> bool:
+        """Do the work of `begin()` now if it is short, and return True. Otherwise return False, and call `then` when it is done.
+
+        A request never overtakes an earlier one of its connection. `begin` may be called twice; then it starts from scratch.
+        """
+        work = begin()
+        if peer.connection not in self.waiting:
+            if not any(spent > BUDGET for spent in accumulate(work)):
+                return True
+            if self._line:
+                work.close()  # it would keep its memory while it waits
+                work = begin()
+        self.waiting[peer.connection] += 1
+        self._line.append(_Turn(peer, work, then))
+        if self._job is None or not self._job.running:
+            self._job = self._runtime.slices.start("long requests", self._serve())
+        return False
+
+    def _serve(self) -> Work:
+        yield BUDGET  # this step has done enough, and the caller must first copy what it has borrowed
+        while self._line:
+            peer, work, then = self._line[0]
+            try:
+                yield from work
+            except Exception as error:  # noqa: BLE001  # a failure ends only this request
+                then = partial(self._failed, peer, error)
+            self._line.popleft()
+            self._runtime.after(0, partial(self._end, peer, then))  # outside of this job, so that it may begin others
+            yield FILE
+
+    def _end(self, peer: Peer, then: Action) -> None:
+        self.waiting[peer.connection] -= 1
+        if not self.waiting[peer.connection]:
+            del self.waiting[peer.connection]
+        try:
+            then()
+        except Exception as error:  # noqa: BLE001  # a failure ends only this request
+            self._failed(peer, error)
+
+    def _failed(self, peer: Peer, error: Exception) -> None:
+        self._runtime.outbox.append(Disconnect(peer, ""))
+        self._runtime.recover("a long request", error)

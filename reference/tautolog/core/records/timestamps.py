@@ -1,0 +1,131 @@
+"""Compares the header of a batch with its records, and computes with timestamps as Kafka does.
+
+The max timestamp in a header decides when a segment rolls and expires, where a search by time looks, and when a producer is forgotten.
+Kafka computes it again from the records, so clients have got away with wrong values: Sarama sent -1 for years. Parsing each small record
+would make an append ten times slower here. So this module has cheap tests for a plausible header, and a walk over the records for the rest.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tautolog.core.messages._base import Buffer
+from tautolog.core.records.batch import DELETE_HORIZON, HEADER_SIZE, LOG_APPEND_TIME, Batch, wrapped
+from tautolog.core.records.codecs import unpacked
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.records.varint import read_varint, write_varint
+from tautolog.core.steps import bytes_cost
+
+DAY_MS: Final = 24 * 60 * 60 * 1000
+ABSURD: Final = 2**62
+"""With a timestamp delta of this size, in either direction, a timestamp can overflow."""
+_MOST_EXPANSION: Final = 256
+
+
+def walk(records: Buffer, position: int, count: int) -> tuple[int, int]:
+    """Skip `count` records. Return the position after them, or -1 if they are damaged, and their largest timestamp delta.
+
+    The delta is `ABSURD` if one of them is that large or that small. Only the length and the delta of each record are read.
+    """
+    newest, same = -ABSURD, -1
+    try:
+        for _ in range(count):
+            length = records[position]
+            if length & 1:  # zigzag: a negative length
+                return -1, newest
+            if length < 0x80:
+                at = position + 2
+                position += 1 + (length >> 1)
+            elif (byte := records[position + 1]) < 0x80:
+                at = position + 3
+                position += 2 + (byte << 6 | (length & 0x7F) >> 1)
+            else:
+                length, at = read_varint(records, position)
+                position, at = at + length, at + 1
+            if records[at] != same:  # most records have the delta of the one before, in one byte
+                same = records[at]
+                if same < 0x80:
+                    delta = same >> 1 ^ -(same & 1)
+                else:
+                    delta, same = read_varint(records, at)[0], -1
+                    delta = delta if -ABSURD < delta < ABSURD else ABSURD
+                if delta > newest:  # noqa: PLR1730  # `max` takes three times as long
+                    newest = delta
+    except (IndexError, RecordsError):
+        return -1, newest
+    return position, newest
+
+
+def filled(records: Buffer, end: int, count: int) -> bool:
+    """Whether `count` records fill a batch exactly, from the end of its header to `end`. This is faster than `walk`."""
+    position = HEADER_SIZE
+    try:
+        for _ in range(count):
+            length = records[position]
+            if length & 1:
+                return False
+            if length < 0x80:
+                position += 1 + (length >> 1)
+                continue
+            byte = records[position + 1]
+            if byte < 0x80:
+                position += 2 + (byte << 6 | (length & 0x7F) >> 1)
+                continue
+            length, position = read_varint(records, position)
+            position += length
+    except (IndexError, RecordsError):
+        return False
+    return position == end
+
+
+def ends_as_stated(records: Buffer, batch: Batch) -> bool:
+    """Whether an uncompressed batch ends with a record that has the last offset and the max timestamp of the header.
+
+    Records cannot be parsed backwards. But the header says with which bytes the last one begins, so a search near the end finds it.
+    """
+    delta = batch.max_timestamp - batch.base_timestamp
+    if not 0 <= delta < ABSURD:
+        return False
+    begin = bytearray(1)
+    write_varint(begin, delta)
+    write_varint(begin, batch.last_offset_delta)
+    end, body = batch.position + batch.size, batch.size - HEADER_SIZE
+    tail = bytes(records[end - min(body, 4 * body // batch.record_count + 256) : end])
+    at = tail.rfind(begin)
+    length = bytearray()
+    write_varint(length, len(tail) - at)
+    return at > 0 and tail.endswith(length, 0, at)
+
+
+def doubtful(batch: Batch) -> bool:
+    """Whether the max timestamp of a stored batch is before its first record, or more than a day after it.
+
+    Earlier versions have stored the header of a client unchecked. A batch that the cleaner or the broker has stamped is right.
+    """
+    return (
+        not 0 <= batch.max_timestamp - batch.base_timestamp <= DAY_MS
+        and not batch.attributes & (LOG_APPEND_TIME | DELETE_HORIZON)
+        and batch.record_count == batch.last_offset_delta + 1
+    )
+
+
+def mend(buffer: Buffer, batch: Batch) -> int:
+    """Correct a doubtful max timestamp in the parsed header, and return the cost.
+
+    The bytes stay, because all replicas must have the same. If the records cannot be read at a cost that fits their size, the
+    timestamp of the first one counts.
+    """
+    if not doubtful(batch):
+        return 0
+    batch.max_timestamp = batch.base_timestamp
+    limit = _MOST_EXPANSION * batch.size
+    if batch.record_count > batch.size:
+        return 0
+    try:
+        records, plain = unpacked(buffer, batch, limit)
+    except RecordsError:
+        return bytes_cost(limit)
+    end, delta = walk(records, plain.position + HEADER_SIZE, batch.record_count)
+    if end == plain.position + plain.size and 0 < delta < ABSURD:
+        batch.max_timestamp = max(batch.base_timestamp, wrapped(batch.base_timestamp + delta))
+    return batch.record_count + bytes_cost(plain.size)

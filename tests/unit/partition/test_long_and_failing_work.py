@@ -1,0 +1,85 @@
+"""Wrong headers are corrected, long work on logs runs in slices, and a failure stays in its partition."""
+
+from collections import Counter
+from unittest.mock import Mock
+
+import pytest
+
+from support.logs import compressed, sealed
+from support.small_broker import START, SmallBroker, batch
+from tautolog.core.errors import ErrorCode
+from tautolog.core.log import compaction
+
+NOW = START.wall_ms
+COMPACTED = {"cleanup_policy": ("compact",), "segment_ms": 10, "min_cleanable_dirty_ratio": 0.0}
+
+
+@pytest.mark.parametrize("wrong", [-1, NOW, NOW + 9999, 2**63 - 1])
+@pytest.mark.parametrize("count", [2, 100])
+@pytest.mark.parametrize("pack", [lambda data: data, compressed], ids=["plain", "zstd"])
+def test_max_timestamp_is_corrected(wrong, count, pack):
+    broker = SmallBroker()
+    broker.controller.add("orders")
+    data = batch(stamps=[NOW + number for number in range(count)])
+    data[35:43] = wrong.to_bytes(8, "big", signed=True)
+    assert broker.produce("orders", pack(sealed(data))).error_code == 0
+    assert broker.replicas.get("orders", 0).log.batch_at(0).max_timestamp == NOW + count - 1
+
+
+def test_long_request_is_not_overtaken_and_has_a_limit():
+    broker = SmallBroker()
+    broker.controller.add("names", **COMPACTED)
+    for data in (compressed(batch(20_000, key=b"k")), compressed(batch(key=b"k", size=33 << 20)), batch(key=b"k")):
+        assert broker.produce("names", data) is None
+    broker.wait(100)
+    answers = [answer.responses[0].partition_responses[0] for _, answer in broker.answers()]
+    expected = [(0, 0), (ErrorCode.MESSAGE_TOO_LARGE, -1), (0, 20_000)]
+    assert [(answer.error_code, answer.base_offset) for answer in answers] == expected
+
+
+def dirty(partitions, count):
+    broker = SmallBroker(settings={"log.cleaner.backoff.ms": "1000"})
+    broker.controller.add("names", partitions, **COMPACTED)
+    for index in range(partitions):
+        for data in (compressed(batch(count, key=b"k")), batch(key=b"last", stamps=[NOW + 100])):
+            assert broker.produce("names", data, index=index).error_code == 0
+    return broker
+
+
+def records_left(broker):
+    return [len(list(partition.log.records(0))) for partition in broker.replicas.of_topic("names")]
+
+
+def test_compaction_has_one_budget_for_all_partitions(monkeypatch):
+    broker, steps, keeps = dirty(4, 5000), Counter(), compaction.Cleaner._keeps
+
+    def counting(*arguments, **options):
+        steps[broker.now] += 1
+        return keeps(*arguments, **options)
+
+    monkeypatch.setattr(compaction.Cleaner, "_keeps", counting)
+    broker.wait(1500)
+    assert records_left(broker) == [2] * 4
+    assert max(steps.values()) < 5000
+
+
+def test_bug_in_the_cleaner_sets_one_partition_aside(monkeypatch, contained):
+    broker = dirty(2, 10)
+    monkeypatch.setattr(broker.replicas.get("names", 0).log, "cleaning", Mock(side_effect=ZeroDivisionError))
+    broker.wait(5000)
+    assert type(contained.pop()) is ZeroDivisionError
+    assert broker.replicas.set_aside == {("names", 0): {"compaction"}}
+    assert "names-0 is set aside" in broker.reports()[0]
+    assert records_left(broker) == [11, 2]
+    assert broker.produce("names", batch(key=b"more")).base_offset == 11
+
+
+def test_folders_of_a_wide_topic_are_deleted_in_slices():
+    broker = SmallBroker()
+    broker.controller.add("wide", 200)
+    for index in range(200):
+        broker.produce("wide", batch(), index=index)
+    broker.controller.drop("wide")
+    assert 0 < sum("-delete" in name for name in broker.storage.list("")) <= 50
+    broker.wait(100)
+    assert broker.storage.list("") == []
