@@ -57,7 +57,7 @@ def test_list_offsets_by_timestamp(broker, timestamp, expected):
 
 def test_unreadable_records_are_an_error_for_the_client(broker):
     garbage = batch(10)
-    garbage[61:] = b"\xff" * len(garbage[61:])
+    garbage[64] = 0x7E  # the offset delta of the first record, which Kafka does not check either
     assert broker.produce("empty", sealed(garbage)).error_code == 0
     assert look_up(broker, T, topic="empty")[0] == ErrorCode.CORRUPT_MESSAGE
 

@@ -123,14 +123,14 @@ def test_batch_larger_than_a_segment_is_refused(broker):
 
 def test_compression_type_in_the_header_is_checked(broker):
     for codec in range(1, 5):
-        assert broker.produce("orders", patched(batch(), attributes=codec)).error_code == 0
+        assert broker.produce("orders", compressed(batch(), Codec(codec))).error_code == 0
     for codec in range(5, 8):
         answer = broker.produce("orders", patched(batch(), attributes=codec))
         assert answer.error_code == ErrorCode.UNSUPPORTED_COMPRESSION_TYPE
 
 
 def test_zstd_needs_version_7(broker):
-    data = patched(batch(), attributes=4)
+    data = compressed(batch())
     assert broker.produce("orders", data, version=6).error_code == ErrorCode.UNSUPPORTED_COMPRESSION_TYPE
     assert broker.produce("orders", data, version=7).error_code == 0
 

@@ -39,7 +39,7 @@ from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import all_fields
 from tautolog.core.records.timestamps import ABSURD, DAY_MS, ends_as_stated, filled, walk
 from tautolog.core.records.varint import read_varint
-from tautolog.core.slices import BUDGET, ENTRY
+from tautolog.core.slices import ENTRY
 from tautolog.core.steps import Steps, bytes_cost
 
 NO_TIMESTAMP: Final = -1
@@ -54,6 +54,8 @@ _LARGE_RECORD: Final = 512
 _SMALL_COMPRESSED: Final = 8 << 10
 """The full batches of a busy producer are larger."""
 _PIECE: Final = 2000
+_MOST_RATIO: Final = 1 << 15
+"""No compression expands more than zstd, with 128 KiB from four bytes."""
 MOST_EXPANDED: Final = 32 << 20
 """The size that compressed records may have when the broker reads them, unless `max.message.bytes` is larger."""
 _MOST_ERRORS: Final = 1000
@@ -199,7 +201,7 @@ def checking(records: Buffer | None, config: LogConfig, now_ms: int) -> Steps[Ch
     try:
         body, plain = unpacked(data, batch, max(MOST_EXPANDED, config.max_message_bytes))
     except RecordsError as error:
-        yield BUDGET  # it may have failed only at the limit
+        yield bytes_cost(min(_MOST_RATIO * batch.size, MOST_EXPANDED))  # it may have failed only at its end
         return InvalidBatch(error.code, str(error)) if error.code is ErrorCode.MESSAGE_TOO_LARGE else _INVALID
     yield bytes_cost(plain.size)
     newest = yield from _newest_of_valid(body, plain, batch, config, now_ms)
