@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
-from typing import Any
+import time
+from collections.abc import Callable, Collection, Mapping, Sequence
+from itertools import groupby
+from typing import TYPE_CHECKING, Any
 
 from aiokafka import TopicPartition
 
 from tautolog.worker.keys import KeyOrder
-from tautolog.worker.message import Message, Outbox, Record, names
+from tautolog.worker.message import Message, Record, names
 from tautolog.worker.offsets import Offsets
-from tautolog.worker.store import DeadLetter, Known, Partition
+from tautolog.worker.retries import FIRST_RUN, Pending, resumed
+from tautolog.worker.store import DeadLetter, Form, Known, Note, Partition, Progress, Revocable, Running
 from tautolog.worker.store.resume import MARK
 from tautolog.worker.subscription import Subscription
+
+if TYPE_CHECKING:
+    from tautolog.worker.runners import Runner
 
 MAX_SPAN = 100_000
 """The maximum number of messages after the first unfinished one. The worker must remember which of them are finished."""
@@ -28,28 +34,19 @@ class Job:
         partition: The partition of the messages.
         key: Jobs of a partition with the same key run one after another.
         messages: The unfinished messages.
-        attempt: The number of the next run, from 1.
         together: Whether the handler gets a batch as a whole, or its messages one by one.
-        letter: Set if an earlier worker decided to dead-letter the message, and perhaps crashed before it was written.
+        runner: The task that runs it.
 
     """
 
-    __slots__ = ("attempt", "key", "letter", "messages", "partition", "together")
+    __slots__ = ("key", "messages", "partition", "runner", "together")
+    runner: Runner
 
-    def __init__(
-        self,
-        partition: Assigned,
-        key: bytes | None,
-        messages: list[Message],
-        attempt: int = 1,
-        letter: DeadLetter | None = None,
-    ) -> None:
+    def __init__(self, partition: Assigned, key: bytes | None, messages: list[Message]) -> None:
         self.partition = partition
         self.key = key
         self.messages = messages
-        self.attempt = attempt
         self.together = True
-        self.letter = letter
 
     def __str__(self) -> str:
         return names(self.messages)
@@ -65,12 +62,25 @@ class Assigned:
         offsets: The finished offsets, and the offset to commit.
         committed: The last committed offset.
         held: The leases that the worker needs for every write to the store.
-        attempts: The failed runs of each message by offset, since the last save.
+        token: The fencing token of its lease, if it has one.
+        mark: The metadata of its committed offsets.
+        pending: What comes next for the unfinished messages that have run before, by offset.
+        attempts, notes: The failed runs and the notes of messages by offset, since the last save.
         records: With the guarantee "transactional": the records of finished messages by offset, until they are written.
+        outbox_bytes: The size of these records.
+        transactions: The transactions that running handlers have.
         skipped: The number of fetched messages that an earlier worker had finished.
         revoked: The partition is revoked: no job may start.
         lost: Another worker already owns the partition: nothing may be saved.
         idle: Set when the partition is revoked and no job runs.
+        abandoned: The worker has cancelled the running jobs.
+        crashed: The worker before this one did not give the partition back. The next attributes belong to `crashes.py`, too.
+        opened: The store knows that this worker runs handlers for the partition.
+        interrupted: The end of the event loop has cancelled a job. A handler can cause this, so it counts as a crash.
+        careful: Even the first run of a message needs `Crashes.watch`.
+        watched_until: The time until which runs are marked, from the first run on.
+        marked: The marks of the runs that have not ended.
+        urgent, saving: The notes that runs wait for, and the lock for their write.
 
     """
 
@@ -92,16 +102,31 @@ class Assigned:
         self.held = held
         self.mark = mark
         self.outbox_bytes = 0
+        self.token = next(iter(held.values()), None)
+        self.pending: dict[int, Pending] = {}
         self.attempts: dict[int, int] = {}
+        self.notes: dict[int, Note] = {}
+        self.transactions: dict[Job, Revocable | None] = {}
         self.records: dict[int, list[Record]] = {}
         self.skipped = 0
         self.revoked = False
         self.lost = False
         self.idle = asyncio.Event()
+        self.abandoned = False
+        self.crashed = known.open
+        self.opened = False
+        self.interrupted = False
+        self.careful = True
+        self.watched_until: float | None = None
+        self.marked: dict[int, Note] = {}
+        self.urgent: dict[int, Note] = {}
+        self.saving = asyncio.Lock()
+        self._timers: dict[Job, asyncio.TimerHandle] = {}
         self._running = 0
         self._keys: KeyOrder[Job] = KeyOrder()
         self._known = known
-        ends = [offsets.stop for offsets in known.finished] + [offset + 1 for offset in (*known.attempts, *known.dead)]
+        ends = [offsets.stop for offsets in known.finished]
+        ends += [offset + 1 for offset in (*known.attempts, *known.dead, *known.notes)]
         self._known_until = max(ends, default=0)  # the store knows nothing of later offsets
 
     def __str__(self) -> str:
@@ -120,19 +145,66 @@ class Assigned:
     def revoke(self) -> None:
         """Let no job start any more."""
         self.revoked = True
+        for timer in self._timers.values():
+            timer.cancel()
+        self._timers.clear()
         if not self._running:
             self.idle.set()
+
+    def abandon(self) -> None:
+        """Give up the running jobs. Their handlers may continue, but can no longer write, and have not caused a crash."""
+        self.revoke()
+        self.abandoned = True
+        for transaction in self.transactions.values():
+            if transaction is not None:
+                transaction.revoke()
+        self.notes |= {offset: mark._replace(running=Running.NO) for offset, mark in self.marked.items()}
+        self.marked.clear()
+
+    def run_later(self, job: Job, run: Callable[[Job], None]) -> None:
+        """Call `run` when the first message of the job is due that does not wait for another one with its key."""
+        first: dict[object, float] = {}
+        for message in job.messages:
+            due = self.pending.get(message.offset, FIRST_RUN).due
+            first.setdefault(message.offset if message.key is None else message.key, due)
+
+        def start() -> None:
+            del self._timers[job]
+            run(job)
+
+        if not self.revoked:
+            loop = asyncio.get_running_loop()
+            self._timers[job] = loop.call_later(max(0.0, min(first.values()) - loop.time()), start)
+
+    def move_runs(self, progress: Progress) -> None:
+        """Move the news about runs to `progress`."""
+        if self.attempts:
+            progress.attempts[self.log], self.attempts = self.attempts, {}
+        if self.notes:
+            progress.notes[self.log], self.notes = self.notes, {}
+
+    def ends_cleanly(self) -> bool:
+        """Whether the store should now learn that no handler of the partition runs, and that the next owner need not watch."""
+        if not self.opened or self.lost or self.interrupted or not (self.idle.is_set() or self.abandoned):
+            return False
+        return asyncio.get_running_loop().time() >= (self.watched_until or 0.0)
 
     def has_room(self, in_flight: int) -> bool:
         """Whether more messages may be fetched."""
         waiting = max(self.offsets.unfinished, len(self.records))
         return not self.revoked and waiting < in_flight and self.offsets.span < MAX_SPAN
 
-    def finish_with(self, message: Message, outbox: Outbox) -> None:
-        """Keep the records that the run of this message has sent."""
-        if outbox.records:
-            self.records[message.offset] = outbox.records
-            self.outbox_bytes += sum(record.size for record in outbox.records)
+    def finish_messages(self, offsets: Collection[int]) -> None:
+        """Record that these messages are finished, perhaps after several runs."""
+        self.offsets.finish(offsets)
+        for offset in offsets:
+            self.pending.pop(offset, None)
+
+    def finish_with(self, offsets: Sequence[int], records: list[Record]) -> None:
+        """Keep the records that the run of these messages has sent."""
+        if records:
+            self.records[offsets[-1]] = [one._replace(batch=offsets) for one in records] if offsets[1:] else records
+            self.outbox_bytes += sum(record.size for record in records)
 
     def take_records(self, end: int) -> list[tuple[int, Record]]:
         """Remove the records of the messages below this offset. Return them with the offsets of their messages, in this order."""
@@ -151,44 +223,47 @@ class Assigned:
 
     def accept_unreadable(self, message: Message, reason: str) -> list[Job]:
         """Make a dead letter of a record batch that cannot be decoded. `message` stands for it."""
-        self._known.dead[message.offset] = DeadLetter(self.subscription.dead_letter, 0, reason)
-        if self._known.is_finished(message.offset):
-            del self._known.dead[message.offset]
+        self._known.dead[message.offset] = DeadLetter(self.subscription.dead_letter, 0, reason, Form.PLACE_ONLY)
         self._known_until = max(self._known_until, message.offset + 1)
         return self.accept_messages([message])
 
     def accept_messages(self, messages: list[Message]) -> list[Job]:
         """Create jobs for fetched messages. Return the jobs that may run now."""
         self.offsets.take([message.offset for message in messages])
-        jobs: list[Job] = []
-        if messages[0].offset < self._known_until:
-            messages, jobs = self._resume(messages)
-        batch = self.subscription.batch
-        if batch is None:
-            jobs += [Job(self, message.key, [message]) for message in messages]
-        else:
-            jobs += [Job(self, BATCH_KEY, messages[at : at + batch]) for at in range(0, len(messages), batch)]
+        jobs = self._resume(messages) if messages[0].offset < self._known_until else self._jobs(messages)
         return [job for job in jobs if self._keys.start(job.key, job)]
 
     def finish(self, job: Job) -> Job | None:
         """Record that the job needs no more runs. Return the next job with its key, if one waits."""
         return self._keys.finish(job.key)
 
-    def _resume(self, messages: list[Message]) -> tuple[list[Message], list[Job]]:
-        """Skip messages that an earlier worker finished, and create jobs for those that it had begun.
+    def _jobs(self, messages: list[Message]) -> list[Job]:
+        batch = self.subscription.batch
+        if batch is None:
+            return [Job(self, message.key, [message]) for message in messages]
+        return [Job(self, BATCH_KEY, messages[at : at + batch]) for at in range(0, len(messages), batch)]
 
-        Return the new messages and the jobs.
-        """
-        known = self._known
-        finished = {message.offset for message in messages if known.is_finished(message.offset)}
+    def _resume(self, messages: list[Message]) -> list[Job]:
+        """Skip the messages that an earlier worker has finished. Those that it had begun run singly, in their place in the order."""
+        finished = {message.offset for message in messages if self._known.is_finished(message.offset)}
         self.offsets.finish(finished)
         self.skipped += len(finished)
-        left, jobs = [], []
-        for message in messages:
-            offset = message.offset
-            if offset in known.dead or offset in known.attempts:
-                key = message.key if self.subscription.batch is None else BATCH_KEY
-                jobs.append(Job(self, key, [message], known.attempts.get(offset, 0) + 1, known.dead.get(offset)))
-            elif offset not in finished:
-                left.append(message)
-        return left, jobs
+        left = [message for message in messages if message.offset not in finished]
+        begun = {message.offset: pending for message in left if (pending := self._pending_of(message.offset))}
+        self.pending |= begun
+        jobs = []
+        for was_begun, group in groupby(left, lambda message: message.offset in begun):
+            for job in self._jobs(list(group)):
+                job.together = not was_begun
+                jobs.append(job)
+        return jobs
+
+    def _pending_of(self, offset: int) -> Pending | None:
+        known, subscription = self._known, self.subscription
+        if offset in known.dead:
+            return Pending(letter=known.dead[offset])
+        failed, note = known.attempts.get(offset, 0), known.notes.get(offset, Note())
+        if not failed and note == Note():
+            return None
+        due = asyncio.get_running_loop().time() + note.due - time.time() if note.due else 0.0
+        return resumed(failed, note, subscription.policy.retries, subscription.dead_letter, due)

@@ -1,28 +1,62 @@
 """Writes messages that failed in their last run to the dead-letter topic. A message is finished only after the cluster has acknowledged it.
 
 A dead letter has the key, value and headers of its message, and the headers that Kafka 4.4 writes for share groups (KIP-1191).
+If Kafka refuses it, for example because it is too large, a smaller form is written, which says where the original is.
 """
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable
 from typing import Any
 
 from aiokafka import AIOKafkaProducer
-from aiokafka.errors import KafkaError
+from aiokafka.errors import (
+    CorruptRecordException,
+    InvalidTimestampError,
+    InvalidTopicError,
+    KafkaError,
+    MessageSizeTooLargeError,
+    PolicyViolationError,
+    RecordListTooLargeError,
+    UnknownError,
+)
 
-from tautolog.worker.message import Headers, Message, Outbox
-from tautolog.worker.store import DeadLetter
+from tautolog.text import escaped
+from tautolog.worker import kafka
+from tautolog.worker.message import Headers, Message, Record, names, writable
+from tautolog.worker.store import DeadLetter, Form
 
 log = logging.getLogger("tautolog.worker")
 
 ID_HEADER = "tautolog.id"
 """The header with `Message.id`. It is kept when a dead letter is sent back to its topic."""
+ID_TOPIC_HEADER = "tautolog.id.topic"
+REDRIVEN_HEADER = "tautolog.redriven"
+"""`tautolog dead-letters redrive` adds these two: the topic for which the id was made, and the place of the dead letter."""
+ORIGINAL_HEADER = "tautolog.original"
+OMITTED_HEADER = "tautolog.omitted"
+"""Only a smaller form has these two: the place of the message, and the parts of it that are left out."""
 PREFIX = "__dlq.errors."
-LONGEST_REASON = 1000
-FIRST_DELAY, LONGEST_DELAY = 0.5, 30.0
+LONGEST_REASON, SHORT_TEXT = 1000, 100
+INVALID_RECORD = 87
+REFUSED = (
+    CorruptRecordException,
+    InvalidTimestampError,
+    InvalidTopicError,
+    MessageSizeTooLargeError,
+    PolicyViolationError,
+    RecordListTooLargeError,
+)
+UNKNOWN_TRIES, UNKNOWN_SECONDS = 3, 0.3
+"""aiokafka raises `UnknownError` for INVALID_RECORD, and also for a passing failure of a broker. Only the first one repeats."""
+
+
+def may_be_refusal(error: BaseException) -> bool:
+    """Whether this error can mean that Kafka will never accept a record."""
+    return isinstance(error, (*REFUSED, UnknownError)) or getattr(error, "errno", None) == INVALID_RECORD
 
 
 def headers(message: Message, letter: DeadLetter, group: str) -> Headers:
@@ -40,61 +74,133 @@ def headers(message: Message, letter: DeadLetter, group: str) -> Headers:
     __dlq.errors.delivery.count 6
     __dlq.errors.message no such customer
     """
-    own = tuple(header for header in message.headers if not header[0].startswith(PREFIX) and header[0] != ID_HEADER)
-    about: Mapping[str, object] = {
-        ID_HEADER: message.id,
+    smallest = letter.form == Form.PLACE_ONLY
+    about: dict[str, object] = {
+        ID_HEADER: message.place if smallest and len(message.id) > SHORT_TEXT else message.id,
         f"{PREFIX}topic": message.topic,
         f"{PREFIX}partition": message.partition,
         f"{PREFIX}offset": message.offset,
         f"{PREFIX}group": group,
         f"{PREFIX}delivery.count": letter.attempts,
-        f"{PREFIX}message": letter.reason,
+        f"{PREFIX}message": letter.reason[:SHORT_TEXT] if smallest else letter.reason,
     }
-    return (*own, *((name, str(value).encode()) for name, value in about.items()))
+    if letter.form != Form.WHOLE:
+        about[f"{PREFIX}sha256"] = fingerprint(message)
+        about[ORIGINAL_HEADER] = message.place
+        about[OMITTED_HEADER] = "key,value,headers" if smallest else "value"
+    ours = (ID_HEADER, ID_TOPIC_HEADER, ORIGINAL_HEADER, OMITTED_HEADER)
+    own = [
+        (writable(name), value)
+        for name, value in (() if smallest else message.headers)
+        if not name.startswith(PREFIX) and name not in ours
+    ]
+    return (*own, *((name, str(value).encode(errors="backslashreplace")) for name, value in about.items()))
+
+
+def fingerprint(message: Message) -> str:
+    """A hash of the key and the value."""
+    key = message.key or b""
+    digest = hashlib.sha256(len(key).to_bytes(4) + key)
+    digest.update(message.value or b"")
+    return digest.hexdigest()
 
 
 def reason(error: BaseException) -> str:
-    """Describe the error of a handler in one line.
+    r"""Describe the error of a handler in one line, which any log and any store accepts.
 
     >>> reason(KeyError("price"))
     "KeyError: 'price'"
+    >>> print(reason(ValueError("cake \ud83c\0")))
+    ValueError: cake \ud83c\x00
     """
-    return f"{type(error).__name__}: {error}".replace("\n", " ")[:LONGEST_REASON]
+    try:
+        text = str(error)
+    except BaseException:  # noqa: BLE001  # `__str__` is code of the user
+        text = "(its text cannot be read)"
+    return escaped(f"{type(error).__name__}: {text[:LONGEST_REASON]}".replace("\n", " "))[:LONGEST_REASON]
 
 
 class DeadLetters:
-    """Writes dead letters."""
+    """Writes dead letters, with producers from `new_producer`.
 
-    def __init__(self, producer: AIOKafkaProducer, group: str) -> None:
-        self._producer = producer
+    An idempotent producer has counted a record that fails, so Kafka refuses all its later records for this partition. That is why a
+    producer is replaced after any error.
+    """
+
+    def __init__(self, new_producer: Callable[[], AIOKafkaProducer], group: str) -> None:
+        self._new_producer = new_producer
         self._group = group
+        self._producer: AIOKafkaProducer | None = None
+        self._starting = asyncio.Lock()
 
-    async def send(self, message: Message, letter: DeadLetter, outbox: Outbox | None = None) -> None:
-        """Write one dead letter, or add it to the outbox. Retry until the cluster acknowledges it."""
-        delay = FIRST_DELAY
-        empty = message.key is None and message.value is None
-        value = b"" if empty else message.value  # aiokafka sends no record without key and value
+    async def start(self) -> None:
+        """Connect."""
+        await self._shared()
+
+    async def stop(self) -> None:
+        """Close the connections."""
+        producer, self._producer = self._producer, None
+        if producer is not None:
+            await producer.stop()
+
+    async def record(self, message: Message, letter: DeadLetter) -> Record:
+        """Return the record of a dead letter. Raises `KafkaError` if its topic is not available."""
+        partitions = await (await self._shared()).partitions_for(letter.topic)
+        key, value = message.key, message.value
+        if letter.form != Form.WHOLE:
+            place = f"{message.topic}:{message.partition}:{message.offset}"
+            value = f"the message is not stored here: read it at {place}".encode()
+            key = place.encode() if letter.form == Form.PLACE_ONLY else key
+        fields: dict[str, Any] = {
+            "key": key,
+            "value": b"" if key is None and value is None else value,  # aiokafka sends no record without both
+            "headers": list(headers(message, letter, self._group)),
+            "partition": message.partition % len(partitions),
+        }
+        return Record(letter.topic, fields, letter=letter)
+
+    async def send(self, message: Message, letter: DeadLetter) -> None:
+        """Write one dead letter, in the largest form that Kafka accepts. Raises `KafkaError` if it accepts none now."""
+        record = await self.record(message, letter)
+        producer = await self._shared()
+        try:
+            await producer.send_and_wait(record.topic, **record.fields)
+        except KafkaError:  # the cause may be another dead letter, before this one or in its batch
+            if producer is self._producer:
+                await kafka.close(self.stop)
+            await self._send_alone(message, letter)
+
+    async def _send_alone(self, message: Message, letter: DeadLetter) -> None:
+        unknown = 0
         while True:
+            record = await self.record(message, letter)
+            producer = await self._started()
             try:
-                partitions = await self._producer.partitions_for(letter.topic)
-                record: dict[str, Any] = {
-                    "key": message.key,
-                    "headers": list(headers(message, letter, self._group)),
-                    "partition": message.partition % len(partitions),
-                }
-                if outbox is not None:
-                    outbox.send(letter.topic, value, **record)
-                else:
-                    await self._producer.send_and_wait(letter.topic, value, **record)
+                await producer.send_and_wait(record.topic, **record.fields)
             except KafkaError as error:
-                log.warning(
-                    "%s offset %s cannot be written to the dead-letter topic %s, and waits until it can: %s",
-                    f"{message.topic}-{message.partition}",
-                    message.offset,
-                    letter.topic,
-                    error,
-                )
-                await asyncio.sleep(delay)
-                delay = min(LONGEST_DELAY, delay * 2)
+                if not may_be_refusal(error) or letter.form == Form.PLACE_ONLY:
+                    raise
+                if isinstance(error, UnknownError) and (unknown := unknown + 1) < UNKNOWN_TRIES:
+                    await asyncio.sleep(UNKNOWN_SECONDS)
+                    continue
+                log.warning("the dead letter of %s is made smaller: %s", names([message]), reason(error))
+                letter = letter.smaller()
             else:
                 return
+            finally:
+                await kafka.close(producer.stop)
+
+    async def _shared(self) -> AIOKafkaProducer:
+        async with self._starting:
+            if self._producer is None:
+                self._producer = await self._started()
+            return self._producer
+
+    async def _started(self) -> AIOKafkaProducer:
+        producer = self._new_producer()
+        try:
+            await producer.start()
+        except BaseException:
+            await kafka.close(producer.stop)
+            raise
+        return producer

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import math
+from datetime import timedelta
+
 
 class Reject(Exception):  # noqa: N818  # a handler writes: raise Reject(...)
     """Raised by a handler: this message can never succeed. It goes to the dead-letter topic at once."""
@@ -10,9 +13,24 @@ class Reject(Exception):  # noqa: N818  # a handler writes: raise Reject(...)
 class Retry(Exception):  # noqa: N818  # a handler writes: raise Retry(after=30)
     """Raised by a handler: process this message again `after` this number of seconds, instead of the usual delay."""
 
-    def __init__(self, reason: str = "", *, after: float | None = None) -> None:
+    _after: float | None = None
+
+    def __init__(self, reason: str = "", *, after: float | timedelta | None = None) -> None:
         super().__init__(reason or "the handler asked for a retry")
         self.after = after
+
+    @property
+    def after(self) -> float | None:
+        """The delay in seconds. A wrong value fails in the handler, because it may come from a message."""
+        return self._after
+
+    @after.setter
+    def after(self, value: float | timedelta | None) -> None:
+        if value is not None:
+            value = value.total_seconds() if isinstance(value, timedelta) else float(value)
+            if not math.isfinite(value):
+                raise ValueError(f"Retry(after={value}): give a number of seconds")
+        self._after = None if value is None else max(value, 0.0)
 
 
 class WorkerError(Exception):

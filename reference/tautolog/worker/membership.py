@@ -78,7 +78,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._cluster = Cluster(worker.bootstrap, settings.of(worker, self._name), worker.subscriptions)
         self._consumer = kafka.consumer(worker, self._cluster.settings)
         self._topics = Topics(worker.subscriptions, self._cluster, self._consumer, self)
-        self._producer = kafka.producer(worker.bootstrap, worker.kafka)
+        self._dead_letters = DeadLetters(lambda: kafka.producer(worker.bootstrap, worker.kafka), worker.group)
         self._admin = kafka.Admin(worker.bootstrap, worker.kafka)
         retrying = self._retrying = RetryingStore(store)
         owner = f"{self._name}-{uuid.uuid4().hex[:8]}"  # a restarted worker is another owner of leases
@@ -93,7 +93,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._processor = Processor(
             store=retrying,
             ids=Ids(retrying, self._leases),
-            dead_letters=DeadLetters(self._producer, worker.group),
+            dead_letters=self._dead_letters,
             guarantee=worker.guarantee,
             threads=threads,
             run=self._runners.put,
@@ -169,7 +169,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         clients.callback(self._cluster.close)
         started = (
             (self._admin, self._admin.close),
-            (self._producer, self._producer.stop),
+            (self._dead_letters, self._dead_letters.stop),
             (self._consumer, self._consumer.stop),
         )
         for _, stop in started:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from tautolog.worker.errors import Reject
+from tautolog.worker.store.base import REVOKED, DeadLetter, Revocable, StoreError
 
 Headers = tuple[tuple[str, bytes], ...]
 """Names and values in the order of the record. A name may occur twice."""
@@ -15,10 +16,20 @@ _TOPIC_NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 
 
 class Record(NamedTuple):
-    """A record for Kafka. `fields` are arguments of aiokafka's `send`."""
+    """A record for Kafka.
+
+    Attributes:
+        topic: The topic.
+        fields: The arguments of aiokafka's `send`.
+        batch: The offsets of the messages whose run has sent it, if that was a batch.
+        letter: Set if it is a dead letter.
+
+    """
 
     topic: str
     fields: dict[str, Any]
+    batch: Sequence[int] = ()
+    letter: DeadLetter | None = None
 
     @property
     def size(self) -> int:
@@ -27,11 +38,16 @@ class Record(NamedTuple):
         return len(self.fields.get("key") or b"") + len(self.fields.get("value") or b"") + headers
 
 
-class Outbox:
+class Outbox(Revocable):
     """The records that one run of a handler sends. They are written only if the run succeeds."""
 
     def __init__(self) -> None:
         self.records: list[Record] = []
+        self._open = True
+
+    def seal(self) -> None:
+        """Refuse all further records."""
+        self._open = False
 
     def send(
         self,
@@ -43,15 +59,32 @@ class Outbox:
         partition: int | None = None,
     ) -> None:
         """Send a record. Without `partition`, its key decides."""
+        if not self._open:
+            raise StoreError(REVOKED)
         if not _TOPIC_NAME.fullmatch(topic) or topic in {".", ".."}:
             raise ValueError(f"{topic!r} is not a valid name of a topic")
         given: set[type] = {type(one) for one in (value, key) if one is not None}
         if given != {bytes}:
             raise TypeError("a record needs a value or a key, and both are bytes")
-        if not all(type(name) is str and isinstance(content, bytes | None) for name, content in headers):
+        pairs = list(headers)
+        if not all(type(name) is str and isinstance(content, bytes | None) for name, content in pairs):
             raise TypeError("a header of a record is a name and bytes")
-        fields = {"value": value, "key": key, "headers": list(headers), "partition": partition}
-        self.records.append(Record(topic, fields))
+        if partition is not None and (type(partition) is not int or partition < 0):
+            raise ValueError(f"partition={partition!r}: give a number from 0")
+        pairs = [(writable(name), content if content is None else bytes(content)) for name, content in pairs]
+        self.records.append(Record(topic, {"value": value, "key": key, "headers": pairs, "partition": partition}))
+
+
+def writable(name: str) -> str:
+    r"""Return a header's name as aiokafka can write it. Bytes that are not UTF-8 become escapes.
+
+    >>> print(writable(b"caf\xe9".decode(errors="surrogateescape")))
+    caf\xe9
+    """
+    try:
+        return name.encode(errors="surrogateescape").decode(errors="backslashreplace")
+    except UnicodeEncodeError:
+        return name.encode(errors="backslashreplace").decode()
 
 
 class Message:
@@ -69,7 +102,8 @@ class Message:
         attempt: 1 for the first run of the handler, 2 for the first retry.
         token: With the guarantee "lease": the fencing token, which is greater than those of all earlier owners. Else None.
         transaction: With the guarantee "inbox": the store's open transaction. The handler writes its effect in it. With "transactional":
-            the handler sends records with `transaction.send(TOPIC, VALUE, key=KEY)`. Else None.
+            the handler sends records with `transaction.send(TOPIC, VALUE, key=KEY)`. Else None. It works only
+            during this run of the handler.
 
     """
 
@@ -97,21 +131,31 @@ class Message:
         self.headers = headers
         self.timestamp = timestamp
         self._log = log  # the partition's name in ids
+        self._fetched = topic, partition, offset, key, value, headers
+
+    def restore(self) -> None:
+        """Undo a handler's assignments, such as `message.value = message.json()`, before the next run or the dead letter."""
+        self.topic, self.partition, self.offset, self.key, self.value, self.headers = self._fetched
+
+    @property
+    def place(self) -> str:
+        """Topic id, partition and offset."""
+        return f"{self._log or f'{self.topic}:{self.partition}'}:{self.offset}"
 
     @property
     def id(self) -> str:
         """The id by which the worker recognises a repeated message."""
-        return self._id or f"{self._log or f'{self.topic}:{self.partition}'}:{self.offset}"
+        return self._id or self.place
 
     @id.setter  # noqa: A003  # the property, not the builtin
     def id(self, value: str) -> None:
-        self._id = value
+        self._id = str(value)
 
     def json(self) -> Any:
         """Parse the value as JSON. If it is not JSON, the message is rejected and goes to the dead-letter topic."""
         try:
             return json.loads(self.value or b"null")
-        except ValueError as error:
+        except (ValueError, RecursionError) as error:
             raise Reject(f"the value is not JSON: {error}") from error
 
     def __repr__(self) -> str:

@@ -8,26 +8,48 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
+import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Executor
 from contextlib import contextmanager
 
+import attrs
+from aiokafka.errors import KafkaError
+
 from tautolog.worker.assigned import Assigned, Job
+from tautolog.worker.calls import Failed, call
 from tautolog.worker.counters import Counters
-from tautolog.worker.dead_letters import DeadLetters, reason
+from tautolog.worker.crashes import Crashes
+from tautolog.worker.dead_letters import ID_HEADER, DeadLetters, reason
 from tautolog.worker.errors import Reject, Retry
 from tautolog.worker.history import History
-from tautolog.worker.ids import Claim, Ids, read_ids
+from tautolog.worker.ids import Claim, Ids, id_in_header, identify, key_of_copy
 from tautolog.worker.message import Message, Outbox, names
 from tautolog.worker.offsets import to_ranges
-from tautolog.worker.retries import Run
-from tautolog.worker.store import DeadLetter, LeaseLost, Progress, StoreUnavailable
+from tautolog.worker.retries import FIRST_RUN, Pending
+from tautolog.worker.store import (
+    DeadLetter,
+    LeaseLost,
+    Note,
+    PartlyRefused,
+    Progress,
+    Revocable,
+    StoreUnavailable,
+)
 from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.worker import Guarantee
 
 log = logging.getLogger("tautolog.worker")
 
 OWN_MODULES = ("tautolog.worker.", "concurrent.futures.")
+CLOCK_SECONDS = 0.002
+"""A timer may end this much too early."""
+FIRST_DELAY, LONGEST_DELAY = 0.5, 30.0
+"""The delay before a dead letter is written again grows from the first to the second."""
+
+
+class Revoked(Exception):  # noqa: N818  # the state of the partition
+    """The partition was revoked while a run waited for its beginning."""
 
 
 class Processor:
@@ -68,144 +90,282 @@ class Processor:
         self._lost = lost
         self._counters = counters
         self._history = history
+        self._crashes = Crashes(store)
+        self._plain = guarantee in {"at-least-once", "lease"} and history is None
 
     async def process(self, job: Job) -> None:
-        """Run the handler for the job's messages. Then schedule a retry for those that failed, or start the next job."""
+        """Run the handler for the job's messages. Then schedule the next run of those that are left, or start the next job."""
         partition = job.partition
-        failed: list[Message] = []
-        delay = 0.0
         try:
-            for messages in [job.messages] if job.together else [[message] for message in job.messages]:
-                following = await self._attempt(job, messages)
-                if following is None:
-                    partition.offsets.finish([message.offset for message in messages])
-                else:
-                    failed += messages
-                    delay = max(delay, following.delay)
-                    job.together = job.together and following.together
+            left = await (self._attempt(job, job.messages) if job.together else self._one_by_one(job))
         except LeaseLost:
             self._lost(partition)
             return
-        if failed:
-            partition.attempts.update((message.offset, job.attempt) for message in failed)
-            job.messages = failed
-            job.attempt += 1
-            asyncio.get_running_loop().call_later(delay, self._run, job)
+        except Revoked:
+            return
+        if left:
+            job.messages = left
+            partition.run_later(job, self._run)
         elif next_job := partition.finish(job):
             self._run(next_job)
 
-    async def _attempt(self, job: Job, messages: list[Message]) -> Run | None:
-        """Run the handler once. Return the next run, or None if the messages are finished: processed or dead-lettered."""
-        if job.letter is not None:  # an earlier worker has decided this: the handler must not run again
-            await self._write_dead_letter(job, messages[0], job.letter)
-            return None
+    async def _one_by_one(self, job: Job) -> list[Message]:
+        """Run the messages of a split batch. A message waits as long as an earlier one with its key is left."""
+        left: list[Message] = []
+        waiting: set[bytes | None] = set()
+        for message in job.messages:
+            if job.partition.revoked:
+                raise Revoked
+            if (message.key is not None and message.key in waiting) or await self._attempt(job, [message]):
+                left.append(message)
+                waiting.add(message.key)
+        return left
+
+    async def _attempt(self, job: Job, messages: list[Message]) -> list[Message]:
+        """Run the handler once, if it is due. Return the messages that are neither processed nor dead-lettered."""
+        partition, crashes = job.partition, self._crashes
+        offsets = [message.offset for message in messages] if len(messages) > 1 else [messages[0].offset]
+        pending = partition.pending.get(offsets[0], FIRST_RUN)
+        if pending is not FIRST_RUN:
+            if pending.due > asyncio.get_running_loop().time() + CLOCK_SECONDS:
+                return messages
+            if pending.letter is not None:  # this is decided: the handler must not run again
+                return await self._write_dead_letter(partition, messages[0])
         try:
-            if self._history is None:
-                await self._handle(job, messages)
-            else:
-                with recorded(self._history, messages):
-                    await self._handle(job, messages)
+            if pending is not FIRST_RUN or partition.careful or crashes.turn.locked():
+                async with crashes.watch(partition, offsets, pending):
+                    if not partition.revoked:
+                        await self._handle(job, messages, pending.attempt)
+                        partition.finish_messages(offsets)
+                        return []
+                raise Revoked
+            crashes.running += 1
+            try:
+                if self._plain and partition.token is None and not _may_have_ids(partition, messages):
+                    await self._call(job, messages)
+                    self._counters.finished += len(messages)
+                else:
+                    await self._handle(job, messages, 1)
+            finally:
+                crashes.running -= 1
         except LeaseLost:
-            await self._store.save(Progress(), job.partition.held)  # raises it again if the partition's lease is lost
-            return Run(0.0, job.together)  # only the lease on an id is lost: another worker has a copy of the message
-        except Exception as error:  # noqa: BLE001  # any exception of a handler is a failed run
-            return await self._fail(job, messages, error)
-        return None
+            await self._store.save(Progress(), partition.held)  # raises it again if the partition's lease is lost
+            return _restored(messages)  # only the lease on an id is lost: another worker has a copy of the message
+        except Failed as failed:
+            return await self._fail(job, _restored(messages), pending.attempt, failed.error)
+        except _Committed as committed:
+            return await self._give_up_refused(job, _restored(messages), pending.attempt, committed)
+        partition.offsets.finish(offsets)
+        return []
 
-    async def _fail(self, job: Job, messages: list[Message], error: Exception) -> Run | None:
-        """Return the next run of a failed job. If there is none, write dead letters and return None."""
-        subscription = job.partition.subscription
-        chance = random.random()  # noqa: S311  # jitter
-        following = subscription.policy.next_run(job.attempt, error, len(messages), chance)
-        what, why, trace = names(messages), reason(error), trace_of_handler(error)
-        if following is not None:
-            self._counters.retries += len(messages)
-            log.warning(
-                "%s failed, run %d follows in %.1f s: %s", what, job.attempt + 1, following.delay, why, exc_info=trace
-            )
-            return following
-        log.error("%s is a dead letter after run %d: %s", what, job.attempt, why, exc_info=trace)
-        for message in messages:
-            letter = DeadLetter(subscription.dead_letter, job.attempt, why)
-            decided = Progress(dead={job.partition.log: {message.offset: letter}})
-            await self._store.save(decided, job.partition.held)
-            await self._write_dead_letter(job, message, letter)
-        return None
-
-    async def _handle(self, job: Job, messages: list[Message]) -> None:
-        """Call the handler for the messages that are not finished."""
-        ids = read_ids(job.partition.subscription, messages)
-        if not ids or self._guarantee == "transactional":  # the store cannot take part in Kafka's transaction
-            await self._call(job, Claim(messages))
-            return
-        async with self._ids.claim(ids, messages) as claim:
-            self._counters.skipped += len(messages) - len(claim.messages)
-            if claim.messages:
-                await self._call(job, claim)
-
-    async def _call(self, job: Job, claim: Claim) -> None:
-        """Call the handler, and then save the ids. With the guarantee "inbox" the store commits both in one transaction."""
+    async def _fail(self, job: Job, messages: list[Message], attempt: int, error: BaseException) -> list[Message]:
+        """Plan the next run of failed messages, and return them. If there is none, write the dead letter."""
         partition = job.partition
-        token = next(iter(partition.held.values()), None)
-        for message in claim.messages:
-            message.attempt = job.attempt
-            message.token = claim.held.get(message.id, token)
-        if self._guarantee == "inbox":
-            await self._call_in_transaction(partition, claim)
-        elif self._guarantee == "transactional":
-            outbox = Outbox()
-            for message in claim.messages:
-                message.transaction = outbox
-            await partition.subscription.call(claim.messages, self._threads)
-            partition.finish_with(claim.messages[-1], outbox)
-        else:
-            await partition.subscription.call(claim.messages, self._threads)
-            if claim.ids:
-                await self._store.save(Progress(ids=list(claim.ids)), {**partition.held, **claim.held})
-        self._counters.finished += len(claim.messages)
+        chance = random.random()  # noqa: S311  # jitter
+        following = partition.subscription.policy.next_run(attempt, error, len(messages), chance)
+        what, why, trace = names(messages), reason(error), trace_of_handler(error)
+        if following is None:
+            log.error("%s is a dead letter after run %d: %s", what, attempt, why, exc_info=trace)
+            (message,) = messages
+            letter = DeadLetter(partition.subscription.dead_letter, attempt, why)
+            partition.pending[message.offset] = Pending(letter=letter)
+            return await self._write_dead_letter(partition, message)
+        self._counters.retries += len(messages)
+        log.warning("%s failed, run %d follows in %.1f s: %s", what, attempt + 1, following.delay, why, exc_info=trace)
+        job.together = job.together and following.together
+        offsets = [message.offset for message in messages]
+        due = asyncio.get_running_loop().time() + following.delay
+        partition.pending |= dict.fromkeys(offsets, Pending(attempt + 1, due))
+        partition.attempts |= dict.fromkeys(offsets, attempt)
+        if isinstance(error, Retry) and error.after and following.delay:
+            await self._crashes.save(partition, dict.fromkeys(offsets, Note(due=time.time() + following.delay)))
+        return messages
 
-    async def _call_in_transaction(self, partition: Assigned, claim: Claim) -> None:
+    async def _give_up_refused(
+        self, job: Job, messages: list[Message], attempt: int, committed: _Committed
+    ) -> list[Message]:
+        """End a run whose transaction was committed in part. No message runs again: those with a refused command are dead letters."""
+        partition, refusal, ran = job.partition, committed.refusal, committed.claim.messages
+        failed = {message: index for index, message in enumerate(ran) if refusal.concerns(index)}
+        # A redriven copy would repeat the commands that were executed.
+        changed = [one for one, index in failed.items() if refusal.has_executed(index)]
+        keys = [key_of_copy(partition, one, one.id) for one in changed]
+        await self._store.save(Progress(committed.progress.finished, [*committed.claim.keys, *keys]), partition.held)
+        partition.finish_messages([message.offset for message in messages if message not in failed])
+        self._counters.finished += len(ran) - len(failed)
+        job.together = False
+        letter = DeadLetter(partition.subscription.dead_letter, attempt, reason(Reject(str(refusal))))
+        left = []
+        for message in failed:
+            log.error("%s is a dead letter after run %d: %s", names([message]), attempt, letter.reason)
+            partition.pending[message.offset] = Pending(letter=letter)
+            left += await self._write_dead_letter(partition, message)
+        return left
+
+    async def _handle(self, job: Job, messages: list[Message], attempt: int) -> None:
+        """Call the handler for the messages that are not finished."""
+        partition = job.partition
+        for message in messages:
+            message.attempt = attempt
+            message.token = partition.token
+        with recorded(self._history, messages):
+            found = identify(partition, messages) if _may_have_ids(partition, messages) else None
+            if not found:
+                await self._call_and_save(job, Claim(messages), 0)
+            elif self._guarantee == "transactional":
+                first = await self._ids.first_copies(found, messages)
+                await self._call_and_save(job, Claim(first), len(messages) - len(first))
+            else:
+                async with self._ids.claim(found, messages) as claim:
+                    await self._call_and_save(job, claim, len(messages) - len(claim.messages))
+
+    async def _call_and_save(self, job: Job, claim: Claim, skipped: int) -> None:
+        """Call the handler, and then save the ids. With the guarantee "inbox" the store commits both in one transaction."""
+        partition, messages = job.partition, claim.messages
+        if not messages:
+            pass
+        elif self._guarantee == "inbox":
+            await self._call_in_transaction(job, claim)
+        elif self._guarantee == "transactional":
+            offsets, outbox = [message.offset for message in messages], Outbox()
+            await self._call_with(job, messages, outbox)
+            for record in outbox.records:
+                if record.topic == partition.place.topic:  # else the worker would skip it as a copy of its cause
+                    record.fields["headers"] = [one for one in record.fields["headers"] if one[0] != ID_HEADER]
+            partition.finish_with(offsets, outbox.records)
+        else:
+            await self._call(job, messages)
+            if claim.keys:
+                await self._store.save(Progress(ids=list(claim.keys)), {**partition.held, **claim.held})
+        self._counters.finished += len(messages)
+        self._counters.skipped += skipped
+
+    async def _call_in_transaction(self, job: Job, claim: Claim) -> None:
         """Call the handler in a transaction. Repeat this until the transaction is committed."""
+        partition = job.partition
         finished = to_ranges(message.offset for message in claim.messages)
-        progress = Progress(finished={partition.log: finished}, ids=list(claim.ids))
+        progress = Progress(finished={partition.log: finished}, ids=list(claim.keys))
         while True:
+            called = False
             try:
                 async with self._store.transaction(progress, {**partition.held, **claim.held}) as transaction:
-                    for message in claim.messages:
-                        message.transaction = transaction
-                    await partition.subscription.call(claim.messages, self._threads)
+                    _raise_if_revoked(partition)  # SQLite lets one transaction wait for the other
+                    await self._call_with(job, claim.messages, transaction)
+                    called = True
             except StoreUnavailable as error:  # the transaction may have been committed: check that
                 await self._store.wait(error)
                 known = await self._store.load([partition.log])
                 if not known[partition.log].is_finished(finished[0].start):
+                    _restored(claim.messages)
                     continue
+            except PartlyRefused as refusal:
+                raise _Committed(claim, progress, refusal) from None
+            except Exception as error:
+                if called and not isinstance(error, LeaseLost):  # the store refuses what the handler has written
+                    raise Failed(error) from None
+                raise
             return
 
-    async def _write_dead_letter(self, job: Job, message: Message, letter: DeadLetter) -> None:
-        if self._guarantee == "transactional":
-            outbox = Outbox()
-            await self._dead_letters.send(message, letter, outbox)
-            job.partition.finish_with(message, outbox)
-        else:
-            await self._dead_letters.send(message, letter)
+    async def _call_with(self, job: Job, messages: list[Message], transaction: object) -> None:
+        """Call the handler with a transaction, which `Assigned.abandon` revokes at once: a handler may ignore its cancellation."""
+        revocable = transaction if isinstance(transaction, Revocable) else None
+        for index, message in enumerate(messages):
+            message.transaction = transaction if revocable is None else revocable.for_message(index)
+        job.partition.transactions[job] = revocable
+        try:
+            await self._call(job, messages)
+        finally:
+            del job.partition.transactions[job]
+            if revocable is not None:
+                revocable.seal()
+
+    async def _call(self, job: Job, messages: list[Message]) -> None:
+        """Call the handler. A run that the worker has cancelled has no result, even if the handler returns."""
+        subscription, runner = job.partition.subscription, job.runner
+        try:
+            await call(subscription, list(messages) if subscription.batch else messages[0], self._threads)
+        except Failed:
+            if runner.task.cancelling():
+                await runner.end_if_dismissed()
+            raise
+        if runner.task.cancelling():
+            await runner.end_if_dismissed()
+
+    async def _write_dead_letter(self, partition: Assigned, message: Message) -> list[Message]:
+        """Write the dead letter that is pending. If Kafka does not take it now, return the message, so that no task waits."""
+        pending = partition.pending[message.offset]
+        letter = pending.letter
+        assert letter is not None
+        if message.headers and (text := id_in_header(partition, message)):
+            message.id = text
+        await self._store.save(Progress(dead={partition.log: {message.offset: letter}}), partition.held)
+        try:
+            if self._guarantee == "transactional":
+                await self._ids.give_back(partition, message)
+                partition.finish_with([message.offset], [await self._dead_letters.record(message, letter)])
+            else:
+                await self._dead_letters.send(message, letter)
+        except KafkaError as error:
+            log.warning(
+                "%s cannot be written to the dead-letter topic %s, and waits until it can: %s",
+                names([message]),
+                letter.topic,
+                error,
+            )
+            due = asyncio.get_running_loop().time() + min(LONGEST_DELAY, FIRST_DELAY * 2 ** min(pending.attempt - 1, 9))
+            partition.pending[message.offset] = attrs.evolve(pending, attempt=pending.attempt + 1, due=due)
+            return [message]
         self._counters.dead_letters += 1
         if self._history:
-            self._history.note("dead-letter", [str(job.partition), message.offset])
+            self._history.note("dead-letter", [str(partition), message.offset])
+        partition.finish_messages([message.offset])
+        return []
 
 
-def trace_of_handler(error: Exception) -> Exception | None:
+class _Committed(Exception):  # noqa: N818  # the result of a run
+    """The store has committed a run, except for some commands of the handler."""
+
+    def __init__(self, claim: Claim, progress: Progress, refusal: PartlyRefused) -> None:
+        self.claim = claim
+        self.progress = progress
+        self.refusal = refusal
+
+
+def _may_have_ids(partition: Assigned, messages: Sequence[Message]) -> bool:
+    for message in messages:
+        for name, _ in message.headers:
+            if name == ID_HEADER:
+                return True
+    return partition.subscription.id is not None
+
+
+def _raise_if_revoked(partition: Assigned) -> None:
+    if partition.revoked:
+        raise Revoked
+
+
+def _restored(messages: list[Message]) -> list[Message]:
+    for message in messages:
+        message.restore()
+    return messages
+
+
+def trace_of_handler(error: BaseException) -> BaseException | None:
     """Return the error with a traceback that begins in the handler, or None for `Retry` and `Reject`."""
     if isinstance(error, (Reject, Retry)):
         return None
     trace = error.__traceback__
     while trace and trace.tb_next and trace.tb_frame.f_globals.get("__name__", "").startswith(OWN_MODULES):
         trace = trace.tb_next
-    return error.with_traceback(trace)
+    return BaseException.with_traceback(error, trace)
 
 
 @contextmanager
-def recorded(history: History, messages: Sequence[Message]) -> Iterator[None]:
+def recorded(history: History | None, messages: Sequence[Message]) -> Iterator[None]:
     """Record the processing of these messages in the history."""
+    if history is None:
+        yield
+        return
     events = [
         ([f"{one.topic}-{one.partition}", one.offset], {"order-key": one.key.hex()} if one.key else {})
         for one in messages

@@ -7,6 +7,9 @@ from typing import NamedTuple
 import attrs
 
 from tautolog.worker.errors import Reject, Retry
+from tautolog.worker.store.base import DeadLetter, Note, Running
+
+ENDED_PROCESS = "the process ended while this message was the only one that ran: a crash, a lack of memory, or a kill"
 
 
 class Run(NamedTuple):
@@ -21,32 +24,69 @@ class RetryPolicy:
     """Exponential backoff with jitter, up to a number of retries.
 
     One message can make a whole batch fail. So the last run processes the messages of a batch one by one, and only those that fail
-    are dead-lettered. After `Reject` this happens in the next run.
+    are dead-lettered. After `Reject`, and without retries, this happens in the next run.
 
     >>> policy = RetryPolicy(retries=2, first_delay=1.0, longest_delay=60.0)
     >>> for attempt in (1, 2, 3):
     ...     print(policy.next_run(attempt, ValueError(), messages=500, chance=1.0))
     Run(delay=1.0, together=True)
     Run(delay=2.0, together=False)
-    None
+    Run(delay=0.0, together=False)
     """
 
     retries: int = 5
     first_delay: float = 1.0
     longest_delay: float = 60.0
 
-    def next_run(self, attempt: int, error: Exception, messages: int, chance: float) -> Run | None:
+    def next_run(self, attempt: int, error: BaseException, messages: int, chance: float) -> Run | None:
         """Return the delay after the failed run number `attempt`, or None for the dead-letter topic.
 
         `chance` is a random number from 0 to 1. It shortens the delay by up to half, so that messages that failed at the same time
         are not retried at the same time.
         """
-        if attempt > self.retries:
-            return None
-        if isinstance(error, Reject):
+        if attempt > self.retries or isinstance(error, Reject):
             return Run(0.0, together=False) if messages > 1 else None
         if isinstance(error, Retry) and error.after is not None:
             delay = error.after
         else:
             delay = min(self.longest_delay, self.first_delay * 2.0 ** min(attempt - 1, 100)) * (1 + chance) / 2
         return Run(delay, together=attempt < self.retries)
+
+
+@attrs.frozen
+class Pending:
+    """What comes next for a message that has run before.
+
+    Attributes:
+        attempt: The number of the next run, from 1. With `letter`: of the next try to write it.
+        due: The time of the event loop before which nothing happens.
+        letter: Set if the message is a dead letter that is not written yet.
+        crashes: The number of processes that ended during its runs. Above 0, it runs alone (`crashes.py`).
+
+    """
+
+    attempt: int = 1
+    due: float = 0.0
+    letter: DeadLetter | None = None
+    crashes: int = 0
+
+
+FIRST_RUN = Pending()
+
+
+def resumed(failed: int, note: Note, retries: int, dead_letter: str, due: float = 0.0) -> Pending:
+    """Decide what follows for a message that an earlier worker has left with `failed` failed runs and this note.
+
+    The first crash that leaves a mark counts twice, because runs are marked only after a crash.
+
+    >>> resumed(0, Note(running=Running.WITH_OTHERS), 5, "dead")
+    Pending(attempt=1, due=0.0, letter=None, crashes=2)
+    >>> resumed(0, Note(crashes=2, running=Running.ALONE), 5, "dead")
+    Pending(attempt=4, due=0.0, letter=None, crashes=3)
+    """
+    crashes = max(note.crashes + 1, 2) if note.running else note.crashes
+    if note.running == Running.ALONE:
+        failed = max(failed + 1, crashes)
+        if failed > retries:
+            return Pending(letter=DeadLetter(dead_letter, failed, ENDED_PROCESS))
+    return Pending(failed + 1, due, crashes=crashes)

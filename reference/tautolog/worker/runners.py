@@ -3,12 +3,42 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable, Collection
 
 from tautolog.worker.assigned import Assigned, Job
+from tautolog.worker.errors import WorkerError
 
 YIELD_AFTER = 16
 """After this number of jobs a task lets other tasks run, so that heartbeats are sent in time."""
+
+
+class Runner:
+    """One task that runs handlers. A handler can cancel it, too, but only the worker may end it.
+
+    `witness` is a task that no handler knows. If it is cancelled, all tasks are: the worker or the event loop ends.
+    """
+
+    def __init__(self, task: asyncio.Task[None], witness: asyncio.Task[object]) -> None:
+        self.task = task
+        self.job: Job | None = None
+        self.replaced = False
+        self._witness = witness
+
+    @property
+    def dismissed(self) -> bool:
+        """Whether the task must end."""
+        return self.replaced or self._witness.cancelling() > 0
+
+    async def end_if_dismissed(self) -> None:
+        """Call this after the task was cancelled. If a handler did that, the task continues."""
+        if not self.dismissed:
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.sleep(0)  # the cancellation may not have arrived yet
+        if self.dismissed:
+            raise asyncio.CancelledError
+        while self.task.uncancel():
+            pass
 
 
 class Runners:
@@ -18,7 +48,8 @@ class Runners:
         self.count = count
         self._allowed = allowed
         self._queue: asyncio.Queue[Job] = asyncio.Queue()
-        self._running: dict[asyncio.Task[None], Job | None] = {}
+        self._runners: dict[asyncio.Task[None], Runner] = {}
+        self._witness: asyncio.Task[object]
         self._busy_tasks = count
         self._busy_seconds = 0.0
         self._counted_until = 0.0
@@ -29,6 +60,7 @@ class Runners:
         """Start the tasks in the group `tasks`. They call `process` for each job."""
         self._tasks = tasks
         self._process = process
+        self._witness = tasks.create_task(asyncio.Event().wait())
         self._counted_until = asyncio.get_running_loop().time()
         for _ in range(self.count):
             self._start_one()
@@ -53,7 +85,7 @@ class Runners:
     @property
     def running(self) -> list[Job]:
         """The jobs whose handlers are running."""
-        return [job for job in self._running.values() if job is not None]
+        return [runner.job for runner in self._runners.values() if runner.job is not None]
 
     async def drain(self, partitions: Collection[Assigned], seconds: float) -> list[Job]:
         """Start no more jobs of these partitions, and wait for the running ones. After `seconds`, cancel and return the rest."""
@@ -69,45 +101,67 @@ class Runners:
 
     def cancel(self, partitions: Collection[Assigned]) -> list[Job]:
         """Cancel the running jobs of these partitions, and return them."""
-        late = {task: job for task, job in self._running.items() if job is not None and job.partition in partitions}
-        for task in late:
-            task.cancel()
-            self._start_one()
-        return list(late.values())
+        for partition in partitions:
+            partition.abandon()
+        late = []
+        for runner in list(self._runners.values()):
+            if runner.job is not None and runner.job.partition in partitions:
+                late.append(runner.job)
+                runner.task.cancel()
+                if not runner.dismissed:
+                    runner.replaced = True
+                    self._start_one()
+        return late
 
     def stop(self) -> None:
         """End the tasks."""
-        for task in self._running:
+        for task in (self._witness, *self._runners):
             task.cancel()
 
     def _start_one(self) -> None:
         task = self._tasks.create_task(self._run())
-        self._running[task] = None
-        task.add_done_callback(self._running.pop)
+        self._runners[task] = Runner(task, self._witness)
+        task.add_done_callback(self._runners.pop)
 
     async def _run(self) -> None:
+        await asyncio.sleep(0)  # an eager task begins before it is in `_runners`
         task = asyncio.current_task()
         assert task is not None
+        runner = self._runners[task]
+        try:
+            await self._run_jobs(runner)
+        except asyncio.CancelledError:
+            if runner.dismissed:
+                raise
+        if not runner.dismissed:  # its job would wait for ever, and nobody would know
+            raise WorkerError("a task of the worker was cancelled: a handler must not cancel it after its own end")
+
+    async def _run_jobs(self, runner: Runner) -> None:
+        queue, allowed = self._queue, self._allowed
         done = 0
-        while True:
-            job = await self._next_job()
-            await self._allowed.wait()
-            self._running[task] = job
-            job.partition.begin()
+        while not runner.replaced:
+            job = await self._next_job() if queue.empty() else queue.get_nowait()
+            if not allowed.is_set():
+                await allowed.wait()
+            partition = job.partition
+            runner.job, job.runner = job, runner
+            partition.begin()
             try:
-                if not job.partition.revoked:
+                if not partition.revoked:
                     await self._process(job)
+            except asyncio.CancelledError:
+                if not runner.replaced:
+                    partition.interrupted = True
+                raise
             finally:
-                self._running[task] = None
-                job.partition.end()
+                runner.job = None
+                partition.end()
             done += 1
             if not done % YIELD_AFTER:
                 await asyncio.sleep(0)
 
     async def _next_job(self) -> Job:
-        """Return the next job. A task is busy except while it waits here."""
-        if not self._queue.empty():
-            return self._queue.get_nowait()
+        """Wait for the next job. A task is busy except while it waits here."""
         self._count_time(-1)
         try:
             return await self._queue.get()

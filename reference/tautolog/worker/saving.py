@@ -67,9 +67,9 @@ class Saver:
             held.update(partition.held)
             if finished := partition.offsets.unsaved():
                 progress.finished[partition.log] = [range(partition.committed)] if self._transactions else finished
-            if partition.attempts:
-                progress.attempts[partition.log] = partition.attempts
-                partition.attempts = {}
+            partition.move_runs(progress)
+            if partition.ends_cleanly():
+                progress.open[partition.log] = False
         if progress.partitions():
             try:
                 await self._store.save(progress, held)

@@ -1,16 +1,15 @@
-"""The handler of one topic and its settings."""
+"""The handler of one topic and its settings. A function that the worker could not run is refused here, before any message."""
 
 from __future__ import annotations
 
-import asyncio
-import contextvars
+import functools
 import inspect
 from collections.abc import Awaitable, Callable
-from concurrent.futures import Executor
 from typing import Any
 
 import attrs
 
+from tautolog.worker.errors import UsageError
 from tautolog.worker.message import Message
 from tautolog.worker.retries import RetryPolicy
 
@@ -29,26 +28,51 @@ class Subscription:
     policy: RetryPolicy
     dead_letter: str
     batch: int | None = None
-    id: Callable[[Message], str] | None = None
+    id: Callable[[Message], object] | None = None
     is_async: bool = attrs.field(init=False)
 
     @is_async.default
     def _is_async(self) -> bool:
-        return inspect.iscoroutinefunction(self.handler)
+        return inspect.iscoroutinefunction(_function_of(self.handler))
 
-    async def call(self, messages: list[Message], threads: Executor) -> None:
-        """Call the handler with the list of messages if it takes batches, else with the single message."""
-        argument = messages if self.batch else messages[0]
-        try:
-            if self.is_async:
-                await self.handler(argument)  # type: ignore[misc]  # an async function
-                return
-            loop, context = asyncio.get_running_loop(), contextvars.copy_context()
-            result = await loop.run_in_executor(threads, context.run, self.handler, argument)
-            if inspect.isawaitable(result):  # a plain function that returns a coroutine
-                await result
-        except asyncio.CancelledError:
-            task = asyncio.current_task()
-            if task is not None and task.cancelling():
-                raise  # the worker cancels this run
-            raise RuntimeError("a task that the handler waited for was cancelled") from None
+    def __attrs_post_init__(self) -> None:
+        problem = _problem(self.handler, "a list of messages" if self.batch else "a message")
+        if inspect.isclass(self.handler):
+            problem = "is a class: give a function, or an object that can be called"
+        if problem:
+            raise UsageError(f"the handler of topic {self.topic} {problem}")
+        if self.id is not None:
+            problem = _problem(self.id, "a message")
+            if not problem and inspect.iscoroutinefunction(_function_of(self.id)):
+                problem = "is async: give a plain function"
+            if problem:
+                raise UsageError(f"id= of topic {self.topic} {problem}")
+
+
+def _function_of(given: Any) -> Any:
+    """The function whose code a call runs."""
+    while isinstance(given, functools.partial):
+        given = given.func
+    if inspect.isroutine(given) or inspect.iscoroutinefunction(given) or not callable(given):
+        return given
+    return type(given).__call__
+
+
+def _problem(given: Any, argument: str) -> str | None:
+    """The reason why a call with one argument would not run the body of this function."""
+    if not callable(given):
+        return f"is not a function but {type(given).__name__}"
+    function = _function_of(given)
+    # An async wrapper may iterate over the generator inside it. A plain one, such as `contextmanager`, only passes it on.
+    body = function if inspect.iscoroutinefunction(function) else inspect.unwrap(function)
+    if any(inspect.isgeneratorfunction(one) or inspect.isasyncgenfunction(one) for one in (function, body)):
+        return "is a generator, so a call does not execute its body: remove `yield`"
+    try:
+        signature = inspect.signature(given, follow_wrapped=False)  # a decorator may add arguments
+    except (TypeError, ValueError):  # some built-in functions have no signature
+        return None
+    try:
+        signature.bind(None)
+    except TypeError as error:
+        return f"cannot be called with one argument, {argument}: {error}"
+    return None

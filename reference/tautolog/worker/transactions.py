@@ -1,6 +1,7 @@
 """The guarantee "transactional": the records that handlers send are committed in one transaction with the offset of their messages.
 
-If Kafka refuses a record, for example because it is too large, its message becomes a dead letter.
+If Kafka refuses a record, for example because it is too large, its message becomes a dead letter. A batch is split first.
+A dead letter that Kafka refuses gets a smaller form.
 
 Each partition has its own transactional producer, because its id fences earlier owners: when a worker opens the partition, Kafka
 aborts the open transaction of the worker before it, and refuses its later ones. After that, the committed offset cannot change.
@@ -16,53 +17,19 @@ import contextlib
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from aiokafka import AIOKafkaProducer, TopicPartition
-from aiokafka.errors import (
-    CorruptRecordException,
-    InvalidTimestampError,
-    InvalidTopicError,
-    KafkaError,
-    MessageSizeTooLargeError,
-    PolicyViolationError,
-    RecordListTooLargeError,
-    UnknownError,
-    UnknownTopicOrPartitionError,
-    kafka_errors,
-)
+from aiokafka.errors import KafkaError, UnknownError, UnknownTopicOrPartitionError
 from aiokafka.structs import OffsetAndMetadata
 
 from tautolog.worker import kafka
 from tautolog.worker.assigned import Assigned
-from tautolog.worker.dead_letters import reason
+from tautolog.worker.dead_letters import UNKNOWN_SECONDS, UNKNOWN_TRIES, may_be_refusal, reason
 from tautolog.worker.message import Record
 from tautolog.worker.store import DeadLetter, Progress
 from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.worker import Worker
 
-
-class InvalidRecordError(UnknownError):  # type: ignore[misc]  # aiokafka has no types
-    """The answer to a record without a key in a compacted topic, for example.
-
-    aiokafka does not know this code. It raises the same `UnknownError` as for a temporary failure of a broker.
-    """
-
-    errno = 87
-    message = "INVALID_RECORD"
-
-
-kafka_errors.setdefault(InvalidRecordError.errno, InvalidRecordError)
-
 TRANSACTION_SECONDS = 60.0
 """Kafka aborts a transaction after this time."""
-REFUSED = (
-    kafka_errors[InvalidRecordError.errno],
-    CorruptRecordException,
-    InvalidTimestampError,
-    InvalidTopicError,
-    MessageSizeTooLargeError,
-    PolicyViolationError,
-    RecordListTooLargeError,
-)
-"""Errors of a record that Kafka will never accept."""
 FAILED = (KafkaError, TimeoutError, AssertionError)
 """Errors of a failed transaction. aiokafka asserts that a partition exists."""
 
@@ -116,7 +83,7 @@ class Transactions:
                 await producer.send_offsets_to_transaction(committed, self._worker.group)
                 await producer.commit_transaction()
         except FAILED as error:
-            if isinstance(error, REFUSED):
+            if may_be_refusal(error):
                 with contextlib.suppress(*FAILED):  # then the next transaction finds the record
                     async with asyncio.timeout(TRANSACTION_SECONDS):
                         await self._give_up_refused(partition, records)
@@ -126,21 +93,41 @@ class Transactions:
         return True
 
     async def _give_up_refused(self, partition: Assigned, records: Sequence[tuple[int, Record]]) -> None:
-        """Find the first record that Kafka refuses, and decide that its message is a dead letter.
+        """Find the records that Kafka refuses, and store what the next owner does with their messages.
 
         The records are sent one by one, because Kafka refuses a batch as a whole. The next owner aborts their transaction.
         """
-        await kafka.close(self._producers.pop(partition.place).stop)
-        await self._open(partition.place)
-        producer = self._producers[partition.place]
-        await producer.begin_transaction()
+        producer: AIOKafkaProducer | None = None
+        decided = set()
         for offset, record in records:
-            try:
-                await producer.send_and_wait(record.topic, **record.fields)
-            except REFUSED as error:
-                letter = DeadLetter(partition.subscription.dead_letter, 1, reason(error))
-                await self._store.save(Progress(dead={partition.log: {offset: letter}}), partition.held)
-                return
+            for tries in range(1, 0 if offset in decided else UNKNOWN_TRIES + 1):
+                producer = producer or await self._begin_anew(partition.place)
+                try:
+                    await producer.send_and_wait(record.topic, **record.fields)
+                except KafkaError as error:
+                    if not may_be_refusal(error):
+                        raise
+                    producer = None  # its sequence numbers have a gap
+                    if isinstance(error, UnknownError) and tries < UNKNOWN_TRIES:
+                        await asyncio.sleep(UNKNOWN_SECONDS)
+                        continue
+                    decided.add(offset)
+                    await self._store.save(_after_refusal(partition, offset, record, error), partition.held)
+                break
+
+    async def _begin_anew(self, place: TopicPartition) -> AIOKafkaProducer:
+        await kafka.close(self._producers.pop(place).stop)
+        await self._open(place)
+        await self._producers[place].begin_transaction()
+        return self._producers[place]
+
+
+def _after_refusal(partition: Assigned, offset: int, record: Record, error: KafkaError) -> Progress:
+    if record.batch:  # messages with a failed run are resumed one by one
+        return Progress(attempts={partition.log: dict.fromkeys(record.batch, 1)})
+    if record.letter:
+        return Progress(dead={partition.log: {offset: record.letter.smaller()}})
+    return Progress(dead={partition.log: {offset: DeadLetter(partition.subscription.dead_letter, 1, reason(error))}})
 
 
 async def _check_destinations(producer: AIOKafkaProducer, records: Sequence[tuple[int, Record]]) -> None:

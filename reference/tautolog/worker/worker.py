@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable, Mapping
 from typing import Any, Literal, TypeVar, get_args
 
@@ -86,7 +87,7 @@ class Worker:
         retries: int = 5,
         dead_letter: str | None = None,
         batch: int | None = None,
-        id: Callable[[Message], str] | None = None,  # noqa: A002  # the message's field
+        id: Callable[[Message], object] | None = None,  # noqa: A002  # the message's field
         first_delay: float = 1.0,
         longest_delay: float = 60.0,
     ) -> Callable[[AnyHandler], AnyHandler]:
@@ -101,18 +102,22 @@ class Worker:
             retries: The maximum number of retries. 5 means at most six runs.
             dead_letter: The dead-letter topic. It is created if it is missing.
             batch: The maximum size of a batch. The handler then gets lists of messages of one partition.
-            id: Returns the id of a message, by which the worker recognises messages that a producer has sent twice.
+            id: Returns the id of a message, by which the worker recognises messages that a producer has sent twice. None or an empty
+                result means that the message has no id.
             first_delay: The delay before the first retry, in seconds.
             longest_delay: The maximum delay before a retry, in seconds.
 
         """
-        if topic in self.subscriptions:
-            raise UsageError(f"topic {topic} has two handlers: a topic has one handler in a worker")
-
-        if retries < 0 or (batch is not None and batch < 1):
+        if not isinstance(topic, str) or not topic:
+            raise UsageError('a handler needs the name of one topic: write @worker.on("TOPIC")')
+        self._check_free(topic)
+        if not retries >= 0 or (batch is not None and (type(batch) is not int or batch < 1)):
             raise UsageError(f"topic {topic}: retries is a number from 0, batch one from 1")
+        if not (0 <= first_delay < math.inf and longest_delay >= 0):
+            raise UsageError(f"topic {topic}: first_delay and longest_delay are seconds from 0")
 
         def register(handler: AnyHandler) -> AnyHandler:
+            self._check_free(topic)
             self.subscriptions[topic] = Subscription(
                 topic=topic,
                 handler=handler,
@@ -124,6 +129,10 @@ class Worker:
             return handler
 
         return register
+
+    def _check_free(self, topic: str) -> None:
+        if topic in self.subscriptions:
+            raise UsageError(f"topic {topic} has two handlers: a topic has one handler in a worker")
 
     async def run(self, ready: Callable[[str], None] = log.info) -> None:
         """Join the group and process messages until `stop` is called, SIGTERM arrives, or the call is cancelled.

@@ -13,6 +13,7 @@ from aiokafka import AIOKafkaConsumer, TopicPartition
 from support.workers import Environment, running, until
 from tautolog.worker import membership
 from tautolog.worker import running as worker_running
+from tautolog.worker.ids import key_of
 from tautolog.worker.store import Progress
 from tautolog.worker.store.sqlite import SqliteStore
 
@@ -241,8 +242,9 @@ def test_lost_lease_on_an_id_does_not_stop_the_partition(env, tmp_path):
             seen.append(order.offset)
             if order.offset == 1:
                 async with SqliteStore(env.group, path) as store:
-                    held = await store.lease(["order 1"], "another worker", 10, force=True)
-                    await store.save(Progress(ids=["order 1"]), held)
+                    key = key_of(order.place.partition(":")[0], "order 1")
+                    held = await store.lease([key], "another worker", 10, force=True)
+                    await store.save(Progress(ids=[key]), held)
                     await store.release(held)
 
         async with running(worker):

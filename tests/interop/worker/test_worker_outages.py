@@ -129,13 +129,13 @@ def test_message_is_dead_lettered_if_its_id_function_fails(env):
     assert asyncio.run(scenario()) == (["7"], b"Reject: the id function failed: KeyError: 'id'")
 
 
-def test_too_large_dead_letter_waits_until_the_topic_accepts_it(env, caplog):
+def test_dead_letter_waits_if_not_even_its_smallest_form_is_accepted(env, caplog):
     """Its offset is not committed, and other keys continue."""
 
     async def scenario():
         await env.create()
         dead = f"{env.topic}.dead"
-        await set_limit(env, dead, 1000)
+        await set_limit(env, dead, 100)
         await env.send((b"a", b"x" * 2000), *((b"%d" % n, b"") for n in range(10)))
         worker, seen = env.worker(), []
 

@@ -4,10 +4,15 @@ from __future__ import annotations
 
 from tautolog.worker.store.base import (
     DeadLetter,
+    Form,
     Known,
     LeaseLost,
+    Note,
     Partition,
+    PartlyRefused,
     Progress,
+    Revocable,
+    Running,
     Store,
     StoreError,
     StoreUnavailable,
@@ -19,10 +24,15 @@ from tautolog.worker.store.sqlite import SqliteStore
 
 __all__ = [
     "DeadLetter",
+    "Form",
     "Known",
     "LeaseLost",
+    "Note",
     "Partition",
+    "PartlyRefused",
     "Progress",
+    "Revocable",
+    "Running",
     "Store",
     "StoreError",
     "StoreUnavailable",

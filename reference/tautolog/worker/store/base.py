@@ -13,14 +13,18 @@ from abc import ABC, abstractmethod
 from bisect import bisect_right
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
+from enum import IntEnum
 from hashlib import blake2b
 from types import TracebackType
 from typing import Any, NamedTuple, Self
 
 from attrs import Factory, define, frozen
 
+from tautolog.worker.errors import Reject
+
 KEEP_IDS_SECONDS = 14 * 86_400
 """The minimum time for which ids are kept. A message or a dead letter should not be sent again later."""
+REVOKED = "this transaction is revoked: the run of its handler has ended, or the worker has lost the partition"
 
 
 class StoreError(Exception):
@@ -35,6 +39,44 @@ class LeaseLost(StoreError):  # noqa: N818  # same
     """Another worker has taken over a lease. This call has saved nothing."""
 
 
+class PartlyRefused(Reject):
+    """Redis has committed a transaction without some of its commands. It undoes nothing, so the handler must not run again.
+
+    `refused` and `executed` have the index of each message whose `transaction` got such a command. A handler may also use the
+    `transaction` of one message for its whole batch. Then the commands can belong to any message.
+    """
+
+    def __init__(self, text: str, refused: Collection[int], executed: Collection[int]) -> None:
+        super().__init__(text)
+        self._refused = refused
+        self._executed = executed
+        self._traceable = len({*refused, *executed}) > 1
+
+    def concerns(self, message: int) -> bool:
+        """Whether a command of this message may have been refused."""
+        return message in self._refused if self._traceable else bool(self._refused)
+
+    def has_executed(self, message: int) -> bool:
+        """Whether a command of this message may have been executed."""
+        return message in self._executed if self._traceable else bool(self._executed)
+
+
+class Revocable:
+    """A `Message.transaction` that the worker can take back from a handler, even from a thread that it cannot stop."""
+
+    def for_message(self, index: int) -> object:  # noqa: ARG002  # for subclasses
+        """The transaction for this message of the run."""
+        return self
+
+    def seal(self) -> None:
+        """Refuse all further writes, because the handler has returned."""
+        raise NotImplementedError
+
+    def revoke(self) -> None:
+        """Refuse all further writes, because nothing will be committed."""
+        self.seal()
+
+
 class Partition(NamedTuple):
     """The id of a partition. It contains the topic id, so a topic that is deleted and created again has no stored state."""
 
@@ -45,12 +87,52 @@ class Partition(NamedTuple):
         return f"{self.topic_id}:{self.number}"
 
 
+class Form(IntEnum):
+    """How much of its message a dead letter contains."""
+
+    WHOLE = 0
+    WITHOUT_VALUE = 1
+    PLACE_ONLY = 2
+
+
+class Running(IntEnum):
+    """Whether a message ran when its note was written, and whether other handlers of the process could run, too."""
+
+    NO = 0
+    WITH_OTHERS = 1
+    ALONE = 2
+
+
+class Note(NamedTuple):
+    """What the next owner must know about an unfinished message, besides its failed runs.
+
+    Attributes:
+        due: the time that the handler chose for the next run, in seconds since 1970, or 0.
+        crashes: the number of processes that ended during its earlier runs.
+        running: a value of `Running`.
+
+    """
+
+    due: float = 0.0
+    crashes: int = 0
+    running: int = Running.NO
+
+
 class DeadLetter(NamedTuple):
     """A decision to dead-letter a message. It is saved before the message is written to the dead-letter topic."""
 
     topic: str
     attempts: int
     reason: str
+    form: Form = Form.WHOLE
+
+    def smaller(self) -> DeadLetter:
+        """The same in the next smaller form, if there is one."""
+        return self._replace(form=Form(min(self.form + 1, Form.PLACE_ONLY)))
+
+    def stored(self) -> tuple[Any, ...]:
+        """The fields for JSON. Workers of an earlier version may share the store, and they know only the first three."""
+        return tuple(self) if self.form else self[:3]
 
 
 @define
@@ -63,6 +145,8 @@ class Progress:
         ids: the ids of finished messages that have one: ids from the user, and those of redriven messages.
         attempts: the number of runs for messages that failed, by offset.
         dead: the messages that will be written to a dead-letter topic, by offset. After that, the offset is finished.
+        notes: the new notes of messages, by offset.
+        open: True when a worker begins to run handlers for a partition, False when it has ended them.
 
     """
 
@@ -70,19 +154,23 @@ class Progress:
     ids: list[str] = Factory(list)
     attempts: dict[Partition, dict[int, int]] = Factory(dict)
     dead: dict[Partition, dict[int, DeadLetter]] = Factory(dict)
+    notes: dict[Partition, dict[int, Note]] = Factory(dict)
+    open: dict[Partition, bool] = Factory(dict)
 
     def partitions(self) -> set[Partition]:
         """The partitions with changes."""
-        return {*self.finished, *self.attempts, *self.dead}
+        return {*self.finished, *self.attempts, *self.dead, *self.notes, *self.open}
 
 
 @define
 class Known:
-    """The stored state of one partition. `finished` is sorted; the other fields are only for unfinished offsets."""
+    """The stored state of one partition. `finished` is sorted; the dictionaries are only for unfinished offsets."""
 
     finished: list[range] = Factory(list)
     attempts: dict[int, int] = Factory(dict)
     dead: dict[int, DeadLetter] = Factory(dict)
+    notes: dict[int, Note] = Factory(dict)
+    open: bool = False
 
     def is_finished(self, offset: int) -> bool:
         """Whether the message at this offset needs no more work."""
@@ -96,6 +184,9 @@ class Known:
         dead = self.dead | progress.dead.get(partition, {})
         self.attempts = {offset: count for offset, count in attempts.items() if not self.is_finished(offset)}
         self.dead = {offset: letter for offset, letter in dead.items() if not self.is_finished(offset)}
+        notes = self.notes | progress.notes.get(partition, {})
+        self.notes = {offset: note for offset, note in notes.items() if any(note) and not self.is_finished(offset)}
+        self.open = progress.open.get(partition, self.open)
 
 
 @frozen
@@ -167,7 +258,7 @@ class Store(ABC):
 
         The block gets the transaction of the store (`sqlite3.Connection`, or a Redis `MULTI` pipeline) and writes its effects in
         it. When the block ends, the progress is added and the transaction is committed. If another worker has taken over one of the
-        leases, nothing is written and `LeaseLost` is raised.
+        leases, nothing is written and `LeaseLost` is raised. After the block, the transaction refuses every write.
         """
 
     @abstractmethod
@@ -184,7 +275,7 @@ class Store(ABC):
 
     @abstractmethod
     async def report(self, status: WorkerStatus, seconds: float = 10.0) -> None:
-        """Store the report of a worker. It expires after `seconds`."""
+        """Store the report of a worker. It expires after `seconds`. This and `workers` never wait for a `transaction`."""
 
     @abstractmethod
     async def workers(self) -> list[WorkerStatus]:
@@ -220,7 +311,7 @@ def hash_of(one: str) -> int:
 
     If the store has 10 million ids, the hash of one new id in 1,800,000,000,000 is equal to one of them.
     """
-    return int.from_bytes(blake2b(one.encode(), digest_size=8).digest())
+    return int.from_bytes(blake2b(one.encode(errors="surrogatepass"), digest_size=8).digest())
 
 
 def without_login(url: str) -> str:

@@ -15,6 +15,8 @@ for place = 4, #ARGV do
     end
   end
   if token ~= 0 then redis.call('SET', lease, '', 'PX', milliseconds) end
+  -- Nobody releases the long leases of redriven messages, and no transaction watches them.
+  if token ~= 0 and tonumber(milliseconds) > 86400000 then redis.call('PEXPIRE', holder, milliseconds) end
   tokens[#tokens + 1] = tonumber(token)
 end
 return tokens

@@ -46,7 +46,9 @@ class MemoryStore(Store):
         """Return copies, so that the caller may change them."""
         found = {partition: self._known.get(partition, Known()) for partition in partitions}
         return {
-            partition: Known(list(known.finished), dict(known.attempts), dict(known.dead))
+            partition: Known(
+                list(known.finished), dict(known.attempts), dict(known.dead), dict(known.notes), known.open
+            )
             for partition, known in found.items()
         }
 

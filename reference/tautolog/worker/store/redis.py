@@ -23,13 +23,14 @@ from redis.asyncio import Redis
 from redis.asyncio.client import Pipeline
 from redis.commands.core import AsyncScript
 
-from tautolog.worker.errors import Reject
 from tautolog.worker.store.base import (
     KEEP_IDS_SECONDS,
     DeadLetter,
     Known,
     LeaseLost,
+    Note,
     Partition,
+    PartlyRefused,
     Progress,
     Store,
     StoreError,
@@ -39,6 +40,7 @@ from tautolog.worker.store.base import (
     union,
     without_login,
 )
+from tautolog.worker.store.commands import Commands, Queue
 
 SAVE, SEEN, LEASE, RELEASE = (
     Path(__file__).with_name(f"{name}.lua").read_text(encoding="utf-8") for name in ("save", "seen", "lease", "release")
@@ -87,7 +89,7 @@ class RedisStore(Store):
         with self._failures():
             async with self._redis.pipeline(transaction=False) as pipe:
                 for partition in partitions:
-                    pipe.hmget(self._key("partition", partition), ["finished", "attempts", "dead"])
+                    pipe.hmget(self._key("partition", partition), ["finished", "attempts", "dead", "notes", "open"])
                 rows = await pipe.execute()
         return {partition: _known(*row) for partition, row in zip(partitions, rows, strict=True)}
 
@@ -117,17 +119,17 @@ class RedisStore(Store):
         If one command fails, Redis does not undo the others. Then the message is rejected, not retried.
         """
         ticket = self._key("transaction", uuid4().hex)
-        pipe = _Transaction(
-            self._redis.connection_pool, self._redis.response_callbacks, transaction=True, shard_hint=None
-        )
+        pipe, queue = self._redis.pipeline(), Queue()
         try:
             with self._failures():
                 await pipe.watch(ticket, *(self._key("holder", name) for name in held))
             await self._check(held)
+            yield Commands(self._redis, queue)
+            queue.open = False
             pipe.multi()  # type: ignore[no-untyped-call]  # redis-py
-            pipe.in_handler = True
-            yield pipe
-            pipe.in_handler = False
+            pipe.scripts |= queue.scripts
+            for command in queue.commands:
+                pipe.execute_command(*command.arguments)
             pipe.eval(SAVE, 1, self._prefix, *_arguments(progress, {}))
             try:
                 with self._failures():
@@ -136,11 +138,18 @@ class RedisStore(Store):
                 await self._find_out(ticket, progress, held)
                 return
         finally:
-            pipe.in_handler = False
-            await pipe.reset()
-        for error in answers:
-            if isinstance(error, Exception):
-                raise Reject(f"Redis refused one command of the handler and executed the others: {error}")
+            queue.open = False
+            await pipe.reset()  # type: ignore[no-untyped-call]  # redis-py
+        if errors := [answer for answer in answers if isinstance(answer, Exception)]:
+            results = [
+                (one.message, isinstance(answer, Exception))
+                for one, answer in zip(queue.commands, answers, strict=False)
+            ]
+            raise PartlyRefused(
+                f"Redis refused one command of the handler and executed the others: {errors[0]}",
+                refused={message for message, refused in results if refused},
+                executed={message for message, refused in results if not refused},
+            )
 
     async def _find_out(self, ticket: str, progress: Progress, held: Mapping[str, int]) -> None:
         """Find out whether Redis executed a transaction that got no answer. Raise an exception if it did not.
@@ -226,30 +235,15 @@ class RedisStore(Store):
             raise StoreError(f"{self._name} refused a command: {error}") from error
 
 
-class _Transaction(Pipeline):
-    """A pipeline to which a handler adds commands. Only the store may execute it."""
-
-    in_handler = False
-
-    async def execute(self, raise_on_error: bool = True) -> list[Any]:  # noqa: FBT001, FBT002  # redis-py's signature
-        """Execute the pipeline. A handler must not do this, because its effects would be written without the progress."""
-        if self.in_handler:
-            raise StoreError("the worker executes the transaction when the handler has returned: queue commands only")
-        return await super().execute(raise_on_error)
-
-    async def reset(self) -> None:  # type: ignore[override]  # redis-py: a command of the same name
-        """Keep the commands at the end of the handler's `async with message.transaction`."""
-        if not self.in_handler:
-            await super().reset()  # type: ignore[no-untyped-call]  # redis-py
-
-
 def _arguments(progress: Progress, held: Mapping[str, int]) -> tuple[str, int]:
     """The arguments of `save.lua`."""
     partitions = {
         str(partition): {
             "finished": [(offsets.start, offsets.stop) for offsets in progress.finished.get(partition, ())],
             "attempts": progress.attempts.get(partition, {}),
-            "dead": progress.dead.get(partition, {}),
+            "dead": {offset: letter.stored() for offset, letter in progress.dead.get(partition, {}).items()},
+            "notes": progress.notes.get(partition, {}),
+            **({"open": str(int(progress.open[partition]))} if partition in progress.open else {}),
         }
         for partition in progress.partitions()
     }
@@ -262,9 +256,13 @@ def _member(one: str) -> str:
     return str(hash_of(one) - (1 << 63))
 
 
-def _known(finished: str | None, attempts: str | None, dead: str | None) -> Known:
+def _known(
+    finished: str | None, attempts: str | None, dead: str | None, notes: str | None, is_open: str | None
+) -> Known:
     return Known(
         [range(*ends) for ends in json.loads(finished or "[]")],
         {int(offset): count for offset, count in json.loads(attempts or "{}").items()},
         {int(offset): DeadLetter(*letter) for offset, letter in json.loads(dead or "{}").items()},
+        {int(offset): Note(*note) for offset, note in json.loads(notes or "{}").items()},
+        is_open == "1",
     )

@@ -26,7 +26,10 @@ end
 -- What is known by offset, with what is new, without the offsets that are finished.
 local function unfinished(known, more, finished)
   known = cjson.decode(known or '{}')
-  for offset, value in pairs(more) do known[offset] = value end
+  for offset, value in pairs(more) do
+    local empty = type(value) == 'table' and value[1] == 0 and value[2] == 0 and value[3] == 0 -- a note that says nothing
+    if empty then known[offset] = nil else known[offset] = value end
+  end
   for offset in pairs(known) do
     for _, offsets in ipairs(finished) do
       if offsets[1] <= tonumber(offset) and tonumber(offset) < offsets[2] then known[offset] = nil end
@@ -37,12 +40,14 @@ end
 
 for partition, new in pairs(progress.partitions) do
   local key = group .. 'partition:' .. partition
-  local known = redis.call('HMGET', key, 'finished', 'attempts', 'dead')
+  local known = redis.call('HMGET', key, 'finished', 'attempts', 'dead', 'notes')
   local finished = union(cjson.decode(known[1] or '[]'), new.finished)
   local texts = {} -- cjson would round large offsets
   for _, offsets in ipairs(finished) do texts[#texts + 1] = string.format('[%.0f,%.0f]', offsets[1], offsets[2]) end
   redis.call('HSET', key, 'finished', '[' .. table.concat(texts, ',') .. ']',
-    'attempts', unfinished(known[2], new.attempts, finished), 'dead', unfinished(known[3], new.dead, finished))
+    'attempts', unfinished(known[2], new.attempts, finished), 'dead', unfinished(known[3], new.dead, finished),
+    'notes', unfinished(known[4], new.notes, finished))
+  if new.open then redis.call('HSET', key, 'open', new.open) end
 end
 
 -- Ids lie in sets of at most 512 integers, which Redis packs into 8 bytes each. A table is a number of such sets; when it is

@@ -19,13 +19,13 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mappi
 from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
-from attrs import asdict
-
 from tautolog.worker.store.base import (
     KEEP_IDS_SECONDS,
+    REVOKED,
     DeadLetter,
     Known,
     LeaseLost,
+    Note,
     Partition,
     Progress,
     Store,
@@ -34,6 +34,9 @@ from tautolog.worker.store.base import (
     WorkerStatus,
     hash_of,
 )
+from tautolog.worker.store.connection import ROLLED_BACK, Access, Transaction
+from tautolog.worker.store.reports import Reports
+from tautolog.worker.threads import HandlerThreads
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS tautolog_partitions (
@@ -43,8 +46,14 @@ CREATE TABLE IF NOT EXISTS tautolog_ids (run INTEGER PRIMARY KEY AUTOINCREMENT, 
 CREATE TABLE IF NOT EXISTS tautolog_leases (
     token INTEGER PRIMARY KEY AUTOINCREMENT, grp TEXT, name TEXT, owner TEXT, expires REAL, UNIQUE (grp, name)
 );
-CREATE TABLE IF NOT EXISTS tautolog_workers (grp TEXT, worker TEXT, expires REAL, status TEXT, PRIMARY KEY (grp, worker));
 """
+NOTES = """
+CREATE TABLE IF NOT EXISTS tautolog_notes (
+    grp TEXT, topic_id TEXT, number INTEGER, notes TEXT, open INTEGER, PRIMARY KEY (grp, topic_id, number)
+) WITHOUT ROWID
+"""
+"""A table of its own, because workers of an earlier version may share the file, and they replace the rows of the partitions."""
+DAY_SECONDS = 86_400
 BUSY_SECONDS = 10.0
 """The time to wait for the transaction of another process."""
 LARGEST_RUN = 1 << 18
@@ -61,10 +70,13 @@ class SqliteStore(Store):
         self.path = path
         self._clock = clock
         self._connection: sqlite3.Connection
+        self._reports: Reports
+        self._threads = HandlerThreads()  # handlers can occupy all threads of the event loop
         self._lock = asyncio.Lock()
         self._runs: dict[int, array[int]] = {}
         self._in_handler = False
-        self._rolled_back = False
+        self._ignored: set[str | None] = set()
+        self._leases_cleaned = 0.0
 
     async def open(self) -> None:
         """Open the file, or create it."""
@@ -74,18 +86,21 @@ class SqliteStore(Store):
         """Close the file."""
         async with self._lock:
             await self._in_thread(self._connection.close)
+        await self._in_thread(self._reports.close)
+        self._threads.shutdown()
 
     async def load(self, partitions: Collection[Partition]) -> dict[Partition, Known]:
         """Read one row for each partition."""
         return await self._do(lambda: {partition: self._known(partition) for partition in partitions}, "DEFERRED")
 
     async def forget(self, partition: Partition) -> None:
-        """Delete the row of the partition."""
-        await self._do(
-            lambda: self._sql(
-                "DELETE FROM tautolog_partitions WHERE grp = ? AND topic_id = ? AND number = ?", *partition
-            )
-        )
+        """Delete the rows of the partition."""
+
+        def delete() -> None:
+            self._sql("DELETE FROM tautolog_partitions WHERE grp = ? AND topic_id = ? AND number = ?", *partition)
+            self._sql("DELETE FROM tautolog_notes WHERE grp = ? AND topic_id = ? AND number = ?", *partition)
+
+        await self._do(delete)
 
     async def seen(self, ids: Collection[str]) -> set[str]:
         """Look up the hashes of the ids."""
@@ -101,23 +116,39 @@ class SqliteStore(Store):
         await self._do(add)
 
     @asynccontextmanager
-    async def transaction(self, progress: Progress, held: Mapping[str, int]) -> AsyncIterator[sqlite3.Connection]:
+    async def transaction(self, progress: Progress, held: Mapping[str, int]) -> AsyncIterator[Transaction]:
         """Run a transaction without a sync. The next `save` makes it durable.
 
         If the block calls `commit` or uses `with connection:`, this does nothing. The store commits when the block ends.
         """
-        async with self._lock:
-            try:
-                await self._in_thread(lambda: self._begin(synchronous="NORMAL"))
-                self._check(held)
-                self._in_handler, self._rolled_back = True, False
-                yield self._connection
-                self._in_handler = False
-                await self._in_thread(lambda: self._end(progress))
-            except BaseException:
-                self._in_handler = False
-                await self._in_thread(self._connection.rollback)
-                raise
+        await self._lock.acquire()
+        access = Access(self._connection)
+        rollback: asyncio.Future[None] | None = None
+
+        def roll_back() -> asyncio.Future[None]:
+            """Give the connection back. The block may still be running."""
+            nonlocal rollback
+            if rollback is None:
+                access.open = False
+                rollback = asyncio.get_running_loop().run_in_executor(self._threads, self._roll_back, access)
+                rollback.add_done_callback(lambda _: self._lock.release())
+            return rollback
+
+        try:
+            await self._in_thread(lambda: self._begin(synchronous="NORMAL"))
+            self._check(held)
+            self._in_handler = True
+            yield Transaction(access, roll_back)
+            if rollback is not None:
+                raise LeaseLost(REVOKED)  # noqa: TRY301  # it must wait for the rollback, too
+            await self._in_thread(lambda: self._commit(access, progress))
+        except GeneratorExit:  # the event loop is gone
+            access.open = False
+            raise
+        except BaseException:
+            await self._wait(roll_back())
+            raise
+        self._lock.release()
 
     async def lease(self, names: Iterable[str], owner: str, seconds: float, *, force: bool = False) -> dict[str, int]:
         """Take or renew leases. A new owner gets a new row, and its number is the token."""
@@ -134,20 +165,11 @@ class SqliteStore(Store):
 
     async def report(self, status: WorkerStatus, seconds: float = 10.0) -> None:
         """Replace the row of this worker."""
-        now = self._clock()
-
-        def replace() -> None:
-            self._sql("DELETE FROM tautolog_workers WHERE grp = ? AND expires <= ?", now)
-            row = status.worker, now + seconds, json.dumps(asdict(status))
-            self._sql("REPLACE INTO tautolog_workers VALUES (?, ?, ?, ?)", *row)
-
-        await self._do(replace)
+        await self._in_thread(lambda: self._reports.write(status, self._clock(), seconds))
 
     async def workers(self) -> list[WorkerStatus]:
         """Return the reports that have not expired."""
-        select = "SELECT status FROM tautolog_workers WHERE grp = ? AND expires > ? ORDER BY worker"
-        rows = await self._do(lambda: self._sql(select, self._clock()), "DEFERRED")
-        return [WorkerStatus(**json.loads(status)) for (status,) in rows]
+        return await self._in_thread(lambda: self._reports.read(self._clock()))
 
     async def _do(self, work: Callable[[], Result], kind: str = "IMMEDIATE") -> Result:
         """Run `work` in a transaction."""
@@ -166,26 +188,30 @@ class SqliteStore(Store):
 
     async def _in_thread(self, work: Callable[[], Result]) -> Result:
         """Run `work` in a thread. A cancelled call waits for its thread, because no other call may use the connection before."""
-        working = asyncio.get_running_loop().run_in_executor(None, work)
+        return await self._wait(asyncio.get_running_loop().run_in_executor(self._threads, work))
+
+    async def _wait(self, working: asyncio.Future[Result]) -> Result:
         cancelled: asyncio.CancelledError | None = None
         while not working.done():
             try:
                 await asyncio.wait([working])
             except asyncio.CancelledError as error:
                 cancelled = error
+        if cancelled:
+            working.exception()  # it is of no use now
+            raise cancelled
         try:
-            result = working.result()
+            return working.result()
         except sqlite3.OperationalError as error:  # locked, full, unreadable
             raise StoreUnavailable(f"the store {self.path} cannot be used now: {error}") from error
-        if cancelled:
-            raise cancelled
-        return result
 
     # The caller of these methods has begun a transaction.
 
     def _sql(self, statement: str, *values: object) -> list[Any]:
         """Execute a statement whose first parameter is the group."""
-        return self._connection.execute(statement, (self.group, *values)).fetchall()
+        cursor = self._connection.cursor()
+        cursor.row_factory = None  # a handler may have set one for the connection
+        return cursor.execute(statement, (self.group, *values)).fetchall()
 
     def _known(self, partition: Partition) -> Known:
         rows = self._sql(
@@ -195,19 +221,29 @@ class SqliteStore(Store):
         if not rows:
             return Known()
         finished, attempts, dead = map(json.loads, rows[0])
-        return Known(
+        known = Known(
             [range(*ends) for ends in finished],
             {int(offset): count for offset, count in attempts.items()},
             {int(offset): DeadLetter(*letter) for offset, letter in dead.items()},
         )
+        select = "SELECT notes, open FROM tautolog_notes WHERE grp = ? AND topic_id = ? AND number = ?"
+        for notes, is_open in self._sql(select, *partition):
+            known.notes = {int(offset): Note(*note) for offset, note in json.loads(notes).items()}
+            known.open = bool(is_open)
+        return known
 
     def _add(self, progress: Progress) -> None:
         for partition in progress.partitions():
             known = self._known(partition)
+            before = known.notes, known.open
             known.add(progress, partition)
             finished = [(offsets.start, offsets.stop) for offsets in known.finished]
-            columns = map(json.dumps, (finished, known.attempts, known.dead))
+            dead = {offset: letter.stored() for offset, letter in known.dead.items()}
+            columns = map(json.dumps, (finished, known.attempts, dead))
             self._sql("REPLACE INTO tautolog_partitions VALUES (?, ?, ?, ?, ?, ?)", *partition, *columns)
+            if before != (known.notes, known.open):
+                row = json.dumps(known.notes), known.open
+                self._sql("REPLACE INTO tautolog_notes VALUES (?, ?, ?, ?, ?)", *partition, *row)
         if progress.ids:
             self._add_ids(progress.ids)
 
@@ -239,6 +275,9 @@ class SqliteStore(Store):
 
     def _lease(self, names: Iterable[str], owner: str, seconds: float, *, force: bool) -> dict[str, int]:
         now = self._clock()
+        if now > self._leases_cleaned + DAY_SECONDS:  # nobody releases the leases of redriven messages
+            self._leases_cleaned = now
+            self._sql("DELETE FROM tautolog_leases WHERE grp = ? AND expires < ?", now - DAY_SECONDS)
         granted: dict[str, int] = {}
         for name in names:
             rows = self._sql("SELECT token, owner, expires FROM tautolog_leases WHERE grp = ? AND name = ?", name)
@@ -268,9 +307,16 @@ class SqliteStore(Store):
             self._connection = sqlite3.connect(
                 self.path, timeout=BUSY_SECONDS, isolation_level=None, check_same_thread=False
             )
-            self._connection.execute("PRAGMA journal_mode = WAL")
-            self._connection.executescript(SCHEMA)
+            try:
+                self._connection.execute("PRAGMA journal_mode = WAL")
+                self._connection.executescript(SCHEMA + NOTES)
+                self._reports = Reports(self.path, self.group, BUSY_SECONDS)
+            except sqlite3.Error:
+                self._connection.close()
+                raise
         except sqlite3.Error as error:
+            if error.sqlite_errorcode & 0xFF == sqlite3.SQLITE_BUSY:  # another worker creates the tables
+                raise
             raise StoreError(f"the store {self.path} cannot be opened: {error}") from None
         self._connection.set_authorizer(self._authorize)
 
@@ -278,17 +324,31 @@ class SqliteStore(Store):
         self._connection.execute(f"PRAGMA synchronous = {synchronous}")
         self._connection.execute(f"BEGIN {kind} TRANSACTION")
 
-    def _end(self, progress: Progress) -> None:
-        if self._rolled_back:
-            raise StoreError("the handler rolled its transaction back: it has to raise an exception instead")
+    def _commit(self, access: Access, progress: Progress) -> None:
+        if "ROLLBACK" in self._take_back(access) or not self._connection.in_transaction:
+            raise StoreError(ROLLED_BACK)
         self._add(progress)
         self._connection.commit()
 
+    def _roll_back(self, access: Access) -> None:
+        self._take_back(access)
+        self._connection.rollback()
+
+    def _take_back(self, access: Access) -> set[str | None]:
+        """End the handler's use of the connection. Return the statements about transactions that it has tried."""
+        access.end()
+        self._in_handler = False
+        self._connection.text_factory = str
+        ignored, self._ignored = self._ignored, set()
+        if ignored:  # this expires the prepared statements, for which SQLite would not ask again
+            self._connection.set_authorizer(self._authorize)
+        return ignored
+
     def _authorize(self, action: int, what: str | None, *_: str | None) -> int:
-        """Ignore a handler's own commit and rollback, but remember a rollback."""
+        """Ignore a handler's own commit and rollback, but remember them."""
         if not self._in_handler or action != sqlite3.SQLITE_TRANSACTION:
             return sqlite3.SQLITE_OK
-        self._rolled_back |= what == "ROLLBACK"
+        self._ignored.add(what)
         return sqlite3.SQLITE_IGNORE
 
 

@@ -1,0 +1,84 @@
+"""Calls a handler. Whatever the handler does, the caller gets one of two results: the call returns, or it raises `Failed`.
+
+Each run has a `contextvars` context of its own. A task for each run would give it one, too, but a task costs more than all the rest
+of the worker's work for a message. So `call` runs the handler's coroutine step by step in the current task.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import types
+from collections.abc import Callable, Generator
+from concurrent.futures import Executor, Future
+from contextvars import copy_context
+from typing import Any
+
+from tautolog.worker.subscription import Subscription
+
+
+class Failed(Exception):  # noqa: N818  # the result of a run
+    """A run has failed with `error`.
+
+    The error is wrapped, because the worker must not take a handler's `SystemExit`, `CancelledError` or `StoreError` for its own.
+    """
+
+    def __init__(self, error: BaseException) -> None:
+        self.error = error
+
+
+@types.coroutine
+def call(subscription: Subscription, argument: object, threads: Executor) -> Generator[Any, Any, None]:
+    """Run the handler to its end. If it returns something to wait for, wait for that, too."""
+    run = copy_context().run
+    try:
+        if subscription.is_async:
+            coroutine: Any = run(subscription.handler, argument)
+        else:
+            coroutine = _in_thread(threads, subscription.handler, argument)
+        step = coroutine.send
+    except Exception as error:  # noqa: BLE001  # a wrapper of the handler has failed
+        raise Failed(error) from None
+    value = None
+    while True:
+        try:
+            awaited = run(step, value)
+        except StopIteration as stop:
+            if stop.value is None or (coroutine := _rest(stop.value)) is None:
+                return
+            step, value = coroutine.send, None
+            continue
+        except Failed:
+            raise
+        except BaseException as error:  # noqa: BLE001  # see `Failed`
+            raise Failed(error) from None
+        try:
+            step, value = coroutine.send, (yield awaited)
+        except GeneratorExit:
+            run(coroutine.close)
+            raise
+        except BaseException as error:  # noqa: BLE001  # the task throws it, and it is for the handler
+            step, value = coroutine.throw, error
+
+
+async def _in_thread(threads: Executor, handler: Callable[[Any], object], argument: object) -> object:
+    def guarded() -> object:
+        try:
+            return handler(argument)
+        except BaseException as error:  # noqa: BLE001  # a future never ends with `StopIteration`, for example
+            raise Failed(error) from None
+
+    return await asyncio.get_running_loop().run_in_executor(threads, copy_context().run, guarded)
+
+
+def _rest(result: object) -> Any:
+    """Return a coroutine for the work that a handler has returned instead of doing it, or None if the run is over."""
+    if inspect.isawaitable(result) or isinstance(result, Future):
+        return _wait(result)
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise Failed(TypeError("the handler returned a generator, so its body was not executed"))
+    return None
+
+
+async def _wait(result: Any) -> object:
+    return await (asyncio.wrap_future(result) if isinstance(result, Future) else result)

@@ -1,0 +1,84 @@
+"""The Redis pipeline as one run of a handler gets it. It only collects commands, and only during this run.
+
+It never has a connection. So whatever a handler does with it, and however late, Redis gets nothing but the store's one transaction.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple, NoReturn
+
+from attrs import Factory, define
+from redis.asyncio import Redis
+from redis.asyncio.client import Pipeline
+
+from tautolog.worker.store.base import REVOKED, Revocable, StoreError
+
+OWN_COMMANDS = {"DISCARD", "EXEC", "MULTI", "QUIT", "RESET", "SELECT", "UNWATCH", "WATCH"}
+"""These would end the transaction, or send the progress to another database."""
+QUEUE_ONLY = "the worker executes the transaction when the handler has returned: queue commands only"
+
+
+class Command(NamedTuple):
+    """A command of a handler. `message` is the index of the message whose `transaction` got it."""
+
+    message: int
+    arguments: tuple[Any, ...]
+
+
+@define
+class Queue:
+    """The commands of one run, and the scripts that they need."""
+
+    commands: list[Command] = Factory(list)
+    scripts: set[Any] = Factory(set)
+    open: bool = True
+
+
+class Commands(Pipeline, Revocable):
+    """The `transaction` of one message. All messages of a batch add their commands to the same queue."""
+
+    def __init__(self, client: Redis, queue: Queue, message: int = 0) -> None:
+        super().__init__(client.connection_pool, client.response_callbacks, transaction=True, shard_hint=None)
+        self.scripts = queue.scripts
+        self._client = client
+        self._queue = queue
+        self._message = message
+
+    def for_message(self, index: int) -> Commands:
+        """Return a pipeline of its own, so that a refused command can be traced to its message."""
+        return Commands(self._client, self._queue, index)
+
+    def seal(self) -> None:
+        """Refuse all further commands."""
+        self._queue.open = False
+
+    def execute_command(self, *args: Any, **_: Any) -> Commands:
+        """Queue a command."""
+        if not self._queue.open:
+            raise StoreError(REVOKED)
+        name = args[0].decode(errors="replace") if isinstance(args[0], bytes) else str(args[0])
+        if OWN_COMMANDS.intersection(name.upper().split()[:1]):
+            raise StoreError(f"a handler cannot send {name}: {QUEUE_ONLY}")
+        self._queue.commands.append(Command(self._message, args))
+        return self
+
+    pipeline_execute_command = execute_command
+
+    def __len__(self) -> int:
+        return len(self._queue.commands)
+
+    def multi(self) -> None:
+        """Do nothing, because the commands are in a transaction already."""
+
+    async def reset(self) -> None:  # type: ignore[override]  # redis-py: a command of the same name
+        """Keep the commands at the end of the handler's `async with message.transaction`."""
+
+    async def execute(self, *_: Any, **__: Any) -> NoReturn:
+        """Fail, because the effects would be written without the progress."""
+        raise StoreError(QUEUE_ONLY if self._queue.open else REVOKED)
+
+    immediate_execute_command = execute
+
+    def pipeline(self, *_: Any, **__: Any) -> Commands:
+        """Return this pipeline, because another one would write outside of the transaction."""
+        return self
