@@ -129,8 +129,9 @@ def test_message_is_dead_lettered_if_its_id_function_fails(env):
     assert asyncio.run(scenario()) == (["7"], b"Reject: the id function failed: KeyError: 'id'")
 
 
-def test_dead_letter_waits_if_not_even_its_smallest_form_is_accepted(env, caplog):
+def test_dead_letter_waits_if_not_even_its_smallest_form_is_accepted(env, caplog, monkeypatch):
     """Its offset is not committed, and other keys continue."""
+    monkeypatch.setattr("tautolog.worker.processing.FIRST_DELAY", 3.0)  # the limit changes between two tries
 
     async def scenario():
         await env.create()
