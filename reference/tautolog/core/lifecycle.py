@@ -42,7 +42,10 @@ STOPPING_MS: Final = 10
 
 
 class Lifecycle:
-    """The membership of one broker. `features` are the feature levels that it supports."""
+    """The membership of one broker. `features` are the feature levels that it supports.
+
+    A broker that starts stays fenced while `opening()` says that some of its logs are not open yet.
+    """
 
     def __init__(
         self,
@@ -57,6 +60,7 @@ class Lifecycle:
         listeners: list[Listener],
         features: list[Feature],
         kept_data: bool,
+        opening: Callable[[], bool] = bool,
     ) -> None:
         self.epoch = -1
         self._runtime = runtime
@@ -69,6 +73,7 @@ class Lifecycle:
         self._listeners = listeners
         self._features = [*features, Feature(data_version.FEATURE, data_version.FIRST, data_version.CURRENT)]
         self._kept_data = kept_data
+        self._opening = opening
         self._incarnation_id = runtime.chance.uuid()
         self._published = False
         self._ready = False
@@ -159,7 +164,11 @@ class Lifecycle:
             self._heartbeat.cancel()
         stopping = self._stopped is not None
         body = BrokerHeartbeatRequest(
-            self._node_id, self.epoch, self._metadata.end_offset - 1, want_fence=False, want_shut_down=stopping
+            self._node_id,
+            self.epoch,
+            self._metadata.end_offset - 1,
+            want_fence=not self._ready and self._opening(),
+            want_shut_down=stopping,
         )
         interval_ms = self._interval_ms()
         self._channel.send(

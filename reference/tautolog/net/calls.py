@@ -34,6 +34,10 @@ from tautolog.wire.frames import MAX_FRAME, SIZE_BYTES, split
 LARGEST_ANSWER: Final = 0x4000_0000
 LARGEST_FORWARDED: Final = 16 << 20
 """The limit for the request of a client: twice the largest batch of metadata. Other calls have the limit of the listener."""
+PROGRESS_S: Final = 0.2
+"""The interval at which the node learns that an answer still arrives."""
+CONNECT_S: Final = 3.0
+"""The kernel waits longer and longer between its attempts to connect. A new attempt notices sooner that a network works again."""
 MOST_REFUSALS: Final = 10
 """So many connections to an address may end without an answered call. A crash ends a few, and the next call must notice it at once."""
 REFUSED_PAUSE_S: Final = 1.0
@@ -57,6 +61,8 @@ class Calls:
     def __init__(self, answered: Callable[[int, Outcome], None], secured: Secured | None = None) -> None:
         self.answered = answered
         self.secured = secured
+        self.progress: Callable[[Any], None] = lambda _mark: None
+        """Passes the `progress` of a call to the node."""
         self.contain: Callable[[str, Exception], None] = lambda _what, _error: None
         """Reports a bug that has ended one call."""
         self.problems: dict[tuple[str, int], str] = {}
@@ -126,7 +132,7 @@ class _Channel(asyncio.Protocol):
         self._unsent: list[_Pending] = []
         self._sent: deque[_Pending] = deque()
         self._requests = self._written = 0
-        self._received_s = 0.0
+        self._received_s = self._told_s = 0.0
         self._closed = self._accepted = False
         self._security = None if calls.secured is None else calls.secured.client()
         self._connecting = calls.loop.create_task(self._connect())
@@ -195,7 +201,8 @@ class _Channel(asyncio.Protocol):
         try:
             for *_, address in await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM):
                 try:
-                    await loop.create_connection(lambda: self, str(address[0]), int(address[1]), **tls)
+                    async with asyncio.timeout(CONNECT_S):
+                        await loop.create_connection(lambda: self, str(address[0]), int(address[1]), **tls)
                 except ssl.SSLError as failure:
                     self._not_accepted(explain(failure))
                     return
@@ -229,6 +236,10 @@ class _Channel(asyncio.Protocol):
                 if self._closed:
                     return
                 self._answer(frame)
+            if self._frames.incomplete and self._sent and self._received_s >= self._told_s + PROGRESS_S:
+                self._told_s = self._received_s
+                if self._sent[0].call.progress is not None:
+                    self._calls.progress(self._sent[0].call.progress)
         except ProtocolError as error:
             self.end(Failure(FailureKind.RESET, f"the answer cannot be read: {error}"))
 
@@ -354,6 +365,11 @@ class _Frames:
     def __init__(self) -> None:
         self._pieces: list[bytes] = []
         self._missing = 0
+
+    @property
+    def incomplete(self) -> bool:
+        """Whether a part of a frame has arrived."""
+        return bool(self._pieces)
 
     def take(self, data: bytes) -> list[memoryview]:
         """Add received data, and return the frames that are complete now, without their sizes."""

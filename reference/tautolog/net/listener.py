@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final, NamedTuple
 
 from tautolog.core.node import CONTROLLERS, Peer
@@ -26,6 +27,8 @@ NO_FETCHES_ABOVE: Final = 96 * 1024 * 1024
 """If more bytes wait, no fetch is served, and connections of peers that do not read are closed."""
 SWEEP_MS: Final = 2000
 """The interval between two checks of all connections."""
+SWEPT_AT_ONCE: Final = 500
+"""So many connections are checked in one callback, because all of them may have to be closed."""
 POLL_MS: Final = 250
 """The interval at which a stop checks whether the last answers are sent."""
 
@@ -168,15 +171,21 @@ class Listener:
 
     def _sweep(self) -> None:
         """Close connections that are idle for too long. If too many bytes wait, also close those of peers that do not read."""
-        now_ms = self.now().monotonic_ms
-        no_fetches = self.no_fetches
-        for connection in list(self._connections.values()):
-            connection.sweep(now_ms, self._limits.connections_max_idle_ms)
-            if no_fetches and connection.blocked_ms is not None and now_ms - connection.blocked_ms > LINGER_MS:
-                self.say(
-                    "warning",
-                    f"{connection.name}: does not read its answers, and too many are waiting; the connection is closed",
-                )
-                connection.abort()
         every_ms = max(10, min(SWEEP_MS, self._limits.connections_max_idle_ms // 2))
         self._next_sweep = self.loop.call_later(every_ms / 1000, self._sweep)
+        self._sweep_some(list(self._connections.values()), 0, no_fetches=self.no_fetches)
+
+    def _sweep_some(self, connections: list[Connection], first: int, *, no_fetches: bool) -> None:
+        if first + SWEPT_AT_ONCE < len(connections):
+            self.loop.call_later(
+                0.001, partial(self._sweep_some, connections, first + SWEPT_AT_ONCE, no_fetches=no_fetches)
+            )
+        now_ms = self.now().monotonic_ms
+        for connection in connections[first : first + SWEPT_AT_ONCE]:
+            if connection.peer.connection not in self._connections:
+                continue
+            connection.sweep(now_ms, self._limits.connections_max_idle_ms)
+            if no_fetches and connection.blocked_ms is not None and now_ms - connection.blocked_ms > LINGER_MS:
+                text = "does not read its answers, and too many are waiting; the connection is closed"
+                self.say("warning", f"{connection.name}: {text}")
+                connection.abort()

@@ -180,6 +180,10 @@ class Driver:
         """Pass the outcome of a call to the node."""
         self._step(self._node.answered, number, outcome)
 
+    def progress(self, mark: Any) -> None:
+        """Notify the node that the answer to a call arrives in parts."""
+        self._step(self._node.durable, mark)
+
     def step(self, step: Callable[[Instant], None]) -> None:
         """Run a function that uses the node as one step, and carry out its effects."""
         self._step(step)

@@ -70,6 +70,7 @@ class Server:
             node, storage, fsync=fsync, interval_ms=fsync_interval_ms, now=now, say=say, failed=self._fail
         )
         self._calls = Calls(self._driver.answered, secured)
+        self._calls.progress = self._driver.progress
         self._calls.contain = self._driver.contain
         self._driver.disconnect = self._disconnect
         self._driver.mute = self._mute

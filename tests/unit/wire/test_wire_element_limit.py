@@ -6,9 +6,11 @@ import tracemalloc
 import pytest
 
 from tautolog.core.errors import ProtocolError
+from tautolog.core.messages.join_group import JoinGroupResponse, JoinGroupResponseMember
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.wire import codec
-from tautolog.wire.primitives import MOST_ELEMENTS
+from tautolog.wire.codec import decode_request, encode_response
+from tautolog.wire.primitives import MOST_ELEMENTS, write_varint
 
 
 def names(count):
@@ -42,3 +44,16 @@ def test_large_valid_request_is_accepted():
     request = MetadataRequest([MetadataRequestTopic(bytes(16), f"t{i}") for i in range(50_000)], False, False, False)
     frame = b"".join(codec.encode_request(3, 12, 1, None, request))[4:]
     assert codec.decode_request(frame)[4] == request
+
+
+def test_tagged_fields_of_a_header_have_a_limit():
+    tags = 2_000_000
+    frame = b"\0\x12\0\3\0\0\0\1\xff\xff" + write_varint(tags) + b"\x7f\0" * tags + b"\1\1\0"
+    with pytest.raises(ProtocolError, match="2000000 tagged fields announced"):
+        decode_request(frame)
+
+
+def test_answer_stops_at_its_limit():
+    answer = JoinGroupResponse(members=[JoinGroupResponseMember(metadata=bytes(1 << 20))] * 150)
+    with pytest.raises(ProtocolError, match="the answer has more than 104857600 bytes"):
+        encode_response(11, 5, 1, answer)

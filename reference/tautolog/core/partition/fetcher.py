@@ -37,7 +37,12 @@ from tautolog.core.situations import Situation
 FETCH: Final = 1, (17, 18)
 CHANNEL: Final = "replication"
 ANSWER_MS: Final = 2500
-"""The timeout of a fetch is the maximal wait and this time. A follower that waits too long would delay all commits."""
+"""A fetch is given up after its maximal wait and this time without a byte, because a dead connection would delay all commits.
+
+If the leader is only slow, the next fetch must be more patient. So it waits for `replica.socket.timeout.ms`, which is also the limit.
+"""
+WARN_MS: Final = 10_000, 60_000
+"""The time without progress until the first warning, and the time between two warnings."""
 RETRY_MS: Final = 20
 """The pause before the next request, if the leader did not answer, refused the last one, or does not lead the partition yet."""
 GONE_MS: Final = 2000
@@ -70,7 +75,10 @@ class Fetcher:
         self._failing: set[tuple[bytes, int]] = set()
         """The partitions whose last append has failed. Only the first failure is logged."""
         self._session_epoch = 0
-        self._busy = False
+        self._busy = self._patient = False
+        self._quick_ms = self._warn_ms = 0
+        self._stuck: dict[tuple[bytes, int] | None, int] = {}
+        """The time of the first failure in a row, for each partition and for the whole fetch (None)."""
         self._ended_ms: int | None = None
 
     @property
@@ -95,6 +103,9 @@ class Fetcher:
         key = partition.topic_id, partition.index
         if self._partitions.pop(key, None) is not None:
             self._asked.pop(key, None)
+            self._stuck.pop(key, None)
+            if not self._partitions:
+                self._stuck.clear()
             self._failing.discard(key)
             self._changed.pop(key, None)
             self._forgotten[key] = None
@@ -121,7 +132,8 @@ class Fetcher:
             # The offset of a fetch tells the leader that these records are safe (`flush.messages`).
             self._runtime.when_durable(self._fetch, Durable.DATA)
             return
-        wait_ms = self._config.get_int("replica.fetch.wait.max.ms")
+        timeout_ms = self._config.get_int("replica.socket.timeout.ms")
+        wait_ms = min(self._config.get_int("replica.fetch.wait.max.ms"), max(timeout_ms // 2, 1))
         body = FetchRequest(
             replica_state=Replica(self._node_id, own.epoch),
             max_wait_ms=wait_ms,
@@ -133,7 +145,9 @@ class Fetcher:
             forgotten_topics_data=[ForgottenTopic("", topic_id, [index]) for topic_id, index in self._forgotten],
         )
         self._changed, self._forgotten = {}, {}
-        timeout_ms = min(self._config.get_int("replica.socket.timeout.ms"), wait_ms + ANSWER_MS)
+        self._quick_ms = self._runtime.now.monotonic_ms + wait_ms + ANSWER_MS // 2
+        if not self._patient:
+            timeout_ms = min(timeout_ms, wait_ms + ANSWER_MS)
         self._runtime.call(address, CHANNEL, *FETCH, body, self._fetched, timeout_ms=timeout_ms)
 
     def _positions(self) -> list[FetchTopic]:
@@ -166,18 +180,25 @@ class Fetcher:
         if isinstance(outcome, Failure):
             self._session_epoch = 0
             self._busy = False
+            self._patient = outcome.kind is FailureKind.TIMED_OUT
+            self._no_progress(None, outcome.text or outcome.kind.value)
             if self._ended_ms is None and outcome.kind in {FailureKind.RESET, FailureKind.REFUSED}:
                 self._ended_ms = self._runtime.now.monotonic_ms
-            self._runtime.after(0 if outcome.kind is FailureKind.RESET else RETRY_MS, self._start)
+            pause_ms = RETRY_MS * (1 + len(self._partitions) // 200)  # each attempt names all partitions
+            self._runtime.after(0 if outcome.kind is FailureKind.RESET else pause_ms, self._start)
             return
         self._ended_ms = None
         answer = cast("FetchResponse", outcome.message)
+        if self._patient:
+            self._patient = self._runtime.now.monotonic_ms > self._quick_ms
         if answer.error_code:
+            self._no_progress(None, f"error {answer.error_code}")
             self._session_epoch = 0
             self._busy = False
             self._runtime.after(RETRY_MS, self._start)
             return
         self._session_epoch += 1
+        self._stuck.pop(None, None)
         for topic in answer.responses:
             for data in topic.partitions:
                 key = topic.topic_id, data.partition_index
@@ -194,6 +215,8 @@ class Fetcher:
             if data.error_code:
                 self._refused(partition, ErrorCode(data.error_code), data)
                 return
+            if self._stuck:
+                self._stuck.pop(key, None)
             if data.diverging_epoch.epoch >= 0:
                 _, own_end = partition.log.end_offset_for_epoch(data.diverging_epoch.epoch)
                 if Protection.KIP_279_EPOCH_LOOKUP in self._runtime.without:
@@ -253,11 +276,18 @@ class Fetcher:
             partition.log.restart_at(data.log_start_offset)  # the leader has deleted everything that is missing here
             self._changed[partition.topic_id, partition.index] = None
             return
-        if error is ErrorCode.OFFSET_OUT_OF_RANGE:
-            self._runtime.report(
-                "warning", f"{partition.log.folder}: the leader has nothing at {partition.log.end_offset}"
-            )
+        reason = f"{error.name} for {partition.log.folder} at offset {partition.log.end_offset}"
+        self._no_progress((partition.topic_id, partition.index), reason)
         self._later(partition, RETRY_MS)
+
+    def _no_progress(self, key: tuple[bytes, int] | None, reason: str) -> None:
+        """Warn if the fetches, or those of one partition, have failed for some time."""
+        now_ms = self._runtime.now.monotonic_ms
+        stuck_ms = now_ms - self._stuck.setdefault(key, now_ms)
+        if stuck_ms >= WARN_MS[0] and now_ms >= self._warn_ms:
+            self._warn_ms = now_ms + WARN_MS[1]
+            text = f"replication from broker {self._leader_id} has made no progress for {stuck_ms // 1000} s"
+            self._runtime.report("warning", f"{text}: {reason}")
 
     def _later(self, partition: Partition, delay_ms: int) -> None:
         """Fetch a partition again after a pause, if the leader epoch is still the same."""

@@ -13,6 +13,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final, cast
 
+from tautolog.core.control import METADATA_FETCHES, VOTES
 from tautolog.core.errors import ErrorCode, InvariantBroken
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
 from tautolog.core.messages.fetch import ReplicaState as Replica
@@ -34,7 +35,7 @@ from tautolog.core.timers import Action, Timer
 
 FETCH: Final = 1, (17, 18)
 FETCH_SNAPSHOT: Final = 59, (1, 1)
-CHANNEL: Final = "quorum-fetch"
+CHANNEL: Final = METADATA_FETCHES
 
 STAGGER_MS: Final = 30
 """The delay between the elections of voters that lose their leader at the same time, so that one of them wins."""
@@ -48,7 +49,7 @@ class Follower:
         self._runtime = member.runtime
         self._timer: Timer | None = None
         self._asked = 0
-        self._left = False
+        self._left = self._telling = False
         self.leader_id = member.election.leader_id
         self.leader_ended = False
         """Whether the leader's address has refused a connection. Then this voter grants pre-votes to others."""
@@ -136,7 +137,29 @@ class Follower:
             partial(self._fetched, node_id, (log.end_offset, log.last_epoch)),
             timeout_ms=member.timing.request_timeout_ms + wait_ms,
             after=Durable.NOTHING if Protection.QUORUM_FLUSH_BEFORE_FETCH in member.without else Durable.METADATA,
+            progress=partial(self._receiving, node_id),
         )
+
+    def _receiving(self, node_id: int) -> None:
+        """A large answer arrives slowly. So the leader is alive, and it must learn that this member is, or it would resign.
+
+        The sign of life is a request for a snapshot that does not exist, because it is cheap and each version answers it.
+        """
+        member = self._member
+        address = member.address(node_id)
+        if self._left or node_id != self.leader_id or address is None:
+            return
+        self._expect()
+        if not self._telling:
+            self._telling = True
+            body = self._snapshot_request(SnapshotId(-1, -1), 0)
+            timeout_ms = member.timing.request_timeout_ms
+            self._runtime.call(
+                address, VOTES, *FETCH_SNAPSHOT, body, self._told, timeout_ms=timeout_ms, after=Durable.NOTHING
+            )
+
+    def _told(self, _outcome: Outcome) -> None:
+        self._telling = False
 
     def _fetched(self, node_id: int, position: tuple[int, int], outcome: Outcome) -> None:
         if self._left:
@@ -228,27 +251,40 @@ class Follower:
 
     # snapshots
 
-    def _fetch_snapshot(self, snapshot: SnapshotId, got: bytearray) -> None:
+    def _snapshot_request(self, snapshot: SnapshotId, position: int) -> FetchSnapshotRequest:
         member = self._member
-        address = member.address(self.leader_id)
-        if address is None or self._left:
-            return
         wanted = FetchSnapshotRequestPartitionSnapshot(
             0,
             member.epoch,
             FetchSnapshotRequestSnapshotId(snapshot.offset, snapshot.epoch),
-            len(got),
+            position,
             member.directory_id,
         )
-        body = FetchSnapshotRequest(
+        return FetchSnapshotRequest(
             member.cluster_id,
             member.node_id,
             member.timing.fetch_max_bytes,
             [FetchSnapshotRequestTopicSnapshot(TOPIC, [wanted])],
         )
+
+    def _fetch_snapshot(self, snapshot: SnapshotId, got: bytearray) -> None:
+        member = self._member
+        address = member.address(self.leader_id)
+        if address is None or self._left:
+            return
+        body = self._snapshot_request(snapshot, len(got))
         timeout_ms = member.timing.request_timeout_ms
         then = partial(self._got_snapshot, snapshot, got)
-        self._runtime.call(address, CHANNEL, *FETCH_SNAPSHOT, body, then, timeout_ms=timeout_ms, after=Durable.NOTHING)
+        self._runtime.call(
+            address,
+            CHANNEL,
+            *FETCH_SNAPSHOT,
+            body,
+            then,
+            timeout_ms=timeout_ms,
+            after=Durable.NOTHING,
+            progress=partial(self._receiving, self.leader_id),
+        )
 
     def _got_snapshot(self, snapshot: SnapshotId, got: bytearray, outcome: Outcome) -> None:
         if self._left:

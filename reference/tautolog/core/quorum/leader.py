@@ -91,6 +91,7 @@ class Leader:
         self._check: Timer | None = None
         self._began = member.runtime.now.monotonic_ms
         self._epoch_start = member.log.end_offset
+        self._receiving_ms: dict[int, int] = {}
         self._silent: list[int] = []
         self.progress: dict[int, Progress] = {}
         self.active = False
@@ -183,6 +184,11 @@ class Leader:
         waiting.timer = self._runtime.after(body.max_wait_ms, partial(self._answer, waiting, late=True))
         self._waiting[waiting] = None
         return None
+
+    def heard(self, node_id: int) -> None:
+        """A voter cannot fetch records now, because it receives a snapshot or a large answer. It still counts for the majority."""
+        if node_id in self._member.voters:
+            self._receiving_ms[node_id] = self._runtime.now.monotonic_ms
 
     def _divergence(self, wanted: FetchPartition) -> FetchResponse | None:
         """Return an answer if the follower's log differs. The follower must then truncate its log or fetch a snapshot."""
@@ -303,6 +309,7 @@ class Leader:
         silent = [
             voter for voter in member.others() if voter not in self.progress or self.progress[voter].heard_ms < since
         ]
+        silent = [voter for voter in silent if self._receiving_ms.get(voter, since - 1) < since]
         if len(member.voters.ids) - len(silent) < member.voters.majority:
             self._runtime.report("warning", "no majority of the controllers is reachable: another one may lead now")
             self._runtime.reached.add(Situation.LOST_MAJORITY)

@@ -22,6 +22,7 @@ from tautolog.core.records.batch import Batch, batches, check, parse
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Pair, batch_records, build
 from tautolog.core.runtime import Runtime
+from tautolog.core.slices import KIBIBYTE, RECORD, Job, Work
 
 MAX_BATCH_BYTES: Final = 8 << 20
 """The largest batch that is written, as in Kafka."""
@@ -43,6 +44,7 @@ class MetadataLog:
         self.voters = VoterHistory(first_voters)
         self.snapshot = SnapshotId(0, 0)
         """The newest snapshot. The log may no longer have the records below its offset."""
+        self._writing: Job | None = None
         self.snapshot_bytes = 0
         self.unsnapshotted_bytes = 0
         """The bytes that were appended since the newest snapshot, or since the disk refused one."""
@@ -178,15 +180,25 @@ class MetadataLog:
 
     # snapshots
 
+    @property
+    def writes_snapshot(self) -> bool:
+        """Whether the last `write_snapshot` has not ended yet."""
+        return self._writing is not None and self._writing.running
+
     def write_snapshot(self, values: Sequence[bytes], offset: int) -> None:
-        """Write a snapshot with `values`, which replaces all records below `offset`.
+        """Write a snapshot with `values` in slices. It replaces all records below `offset`.
 
         The records are removed when the snapshot is durable. If the disk refuses the snapshot, they stay: they are committed.
         """
-        epoch = self.epoch_at(offset - 1)
-        data = snapshots.encode(values, self.voters.at(offset), epoch=epoch, wall_ms=self._runtime.now.wall_ms)
-        snapshot = SnapshotId(offset, epoch)
         self.unsnapshotted_bytes = 0
+        work = self._write_snapshot(values, self.voters.at(offset), SnapshotId(offset, self.epoch_at(offset - 1)))
+        self._writing = self._runtime.slices.start("a snapshot of the metadata", work)
+
+    def _write_snapshot(self, values: Sequence[bytes], voters: Voters, snapshot: SnapshotId) -> Work:
+        data = bytearray()
+        for count, batch in snapshots.encoded(values, voters, epoch=snapshot.epoch, wall_ms=self._runtime.now.wall_ms):
+            data += batch
+            yield 2 * RECORD * count + KIBIBYTE * (len(batch) >> 10)  # the values are encoded now, too
         try:
             self._runtime.storage.replace(snapshot.path, data)
         except StorageError as error:
@@ -210,6 +222,8 @@ class MetadataLog:
         `StorageError` or `RecordsError`.
         """
         content = snapshots.decode(data, snapshot.path)
+        if self._writing is not None:
+            self._writing.cancel()
         self._runtime.storage.replace(snapshot.path, data)
 
         def durable() -> None:

@@ -283,7 +283,7 @@ class Quorum(Member):
         if self._leads and not self.is_voter and self.log.voters.latest_offset < high_watermark:
             self.end_epoch()  # it has removed itself
         enough = max(SNAPSHOT_AFTER_BYTES, 2 * self.log.snapshot_bytes)
-        if self.log.unsnapshotted_bytes > min(enough, self.timing.snapshot_max_bytes):
+        if not self.log.writes_snapshot and self.log.unsnapshotted_bytes > min(enough, self.timing.snapshot_max_bytes):
             self.log.write_snapshot(self._machine.snapshot(), self._applied)
 
     def restored(self, content: Snapshot) -> None:
@@ -398,6 +398,8 @@ class Quorum(Member):
             LeaderIdAndEpoch(self.leader_id, self.epoch),
             position=wanted.position,
         )
+        if isinstance(self.role, Leader) and wanted.current_leader_epoch == self.epoch:
+            self.role.heard(body.replica_id)
         if not isinstance(self.role, Leader):
             answer.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
         elif (found := self.log.read_snapshot(snapshot, max(wanted.position, 0), max(body.max_bytes, 1))) is None:

@@ -7,7 +7,8 @@ records, the voters, and a footer. A damaged or incomplete snapshot is refused.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from typing import Final, NamedTuple
 
 from tautolog.core.messages._base import Buffer
@@ -58,19 +59,25 @@ def stored(storage: Storage) -> list[SnapshotId]:
 
 def encode(values: Sequence[bytes], voters: Iterable[Voter], *, epoch: int, wall_ms: int) -> bytes:
     """Encode a snapshot file."""
-    data = bytearray()
+    return b"".join(batch for _, batch in encoded(values, voters, epoch=epoch, wall_ms=wall_ms))
+
+
+def encoded(
+    values: Iterable[bytes], voters: Iterable[Voter], *, epoch: int, wall_ms: int
+) -> Iterator[tuple[int, Buffer]]:
+    """Yield the batches of a snapshot file, each after the number of its records."""
     offset = 0
 
-    def add(pairs: list[Pair], *, control: bool) -> None:
+    def batch(pairs: list[Pair], *, control: bool) -> tuple[int, Buffer]:
         nonlocal offset
-        data.extend(build(pairs, timestamp=wall_ms, base_offset=offset, leader_epoch=epoch, control=control))
-        offset += len(pairs)
+        base, offset = offset, offset + len(pairs)
+        return len(pairs), build(pairs, timestamp=wall_ms, base_offset=base, leader_epoch=epoch, control=control)
 
-    add([snapshot_header(wall_ms), kraft_version(1), voters_record(list(voters))], control=True)
-    for first in range(0, len(values), _RECORDS_A_BATCH):
-        add([(None, value) for value in values[first : first + _RECORDS_A_BATCH]], control=False)
-    add([snapshot_footer()], control=True)
-    return bytes(data)
+    yield batch([snapshot_header(wall_ms), kraft_version(1), voters_record(list(voters))], control=True)
+    left = iter(values)
+    while some := list(islice(left, _RECORDS_A_BATCH)):
+        yield batch([(None, value) for value in some], control=False)
+    yield batch([snapshot_footer()], control=True)
 
 
 def decode(data: Buffer, name: str) -> Snapshot:

@@ -1,0 +1,51 @@
+"""A slow disk or a slow link delays records, but it does not stop their replication or the cluster."""
+
+from tautolog.core.records.batch import parse
+from tautolog.core.records.record import build
+from tautolog.experiments.cluster import Cluster, Topic
+from tautolog.net.node import Fsync
+from tautolog.sim.choices import Seeded
+from tautolog.sim.cluster import add_brokers, all_ready
+from tautolog.sim.scheduler import MILLISECOND
+from tautolog.sim.world import World
+
+
+def test_controller_gets_a_successor_while_the_disks_sync_many_files():
+    with World(Seeded(1)) as world:
+        brokers = add_brokers(world, ["a", "b", "c"], {}, Fsync.INTERVAL)
+        for broker in brokers:
+            broker.start()
+        assert world.run_for(10_000, lambda: all_ready(brokers))
+        for broker in brokers:
+            broker.machine.sync_ns = 100 * MILLISECOND
+            for index in range(2000):
+                broker.disk.append(f"busy/{index}", b"x")
+        world.run_for(1100)
+        (first,) = (broker for broker in brokers if broker.node.quorum.leader)
+        first.kill()
+        assert world.run_for(2500, lambda: any(broker.node and broker.node.quorum.leader for broker in brokers))
+
+
+def test_follower_copies_a_batch_that_needs_six_seconds():
+    with Cluster(1) as cluster:
+        cluster.start([Topic("big", 1, {})])
+        cluster.world.run_for(1000)
+        leader = cluster.leader("big", 0)
+        follower = next(broker for broker in cluster.brokers.values() if broker is not leader)
+        cluster.world.network.link(leader.host, follower.host).bytes_per_second = 150_000
+        partition = leader.node.replicas.get("big", 0)
+        data = build([(None, bytes(900_000))], timestamp=1, base_offset=0, leader_epoch=partition.leader_epoch)
+        partition.log.append(data, [parse(data)], leader.node.now)
+        partition.sessions[follower.node.node_id].notify(partition)
+        leader.node.after(0, lambda: None)
+        assert cluster.world.run_for(14_000, lambda: follower.node.replicas.get("big", 0).log.end_offset == 1)
+
+
+def test_voter_without_a_majority_warns_but_not_at_each_election():
+    with World(Seeded(1)) as world:
+        alone, *_ = add_brokers(world, ["a", "b", "c"], {})
+        lines = []
+        alone.report = lambda level, text: lines.append((level, text))
+        alone.start()
+        world.run_for(30_000)
+        assert [level for level, text in lines if "elections have failed" in text] == ["warning"]
