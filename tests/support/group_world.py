@@ -21,6 +21,7 @@ from tautolog.core.ports import Instant, StorageFull
 from tautolog.core.records.batch import parse
 from tautolog.core.records.record import Record, build
 from tautolog.core.runtime import Runtime
+from tautolog.core.slices import Slices
 from tautolog.core.timers import Timers
 
 APIS = (
@@ -127,6 +128,7 @@ class GroupWorld(Runtime):
     def boot(self, *topics):
         """Start the coordinator on the existing log."""
         self.timers = Timers()
+        self.slices = Slices(self.timers, lambda: self.now, self.contain, self.recover)
         self.outbox = []
         self.reports = []
         self.metadata = Metadata()

@@ -25,9 +25,9 @@ from tautolog.core.groups.consumer_group import ConsumerGroup
 from tautolog.core.groups.records import OffsetKey, read_key, read_offset
 from tautolog.core.groups.streams_group import StreamsGroup
 from tautolog.core.groups.streams_tasks import ACTIVE, STANDBY, by_subtopology
-from tautolog.core.journal import Replay
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.partition.partition import Partition
+from tautolog.core.replay import Replay
 from tautolog.sim.disk import SimDisk
 
 Place: TypeAlias = tuple[bytes, int]

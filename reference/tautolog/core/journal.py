@@ -4,50 +4,53 @@ The id of a group or transaction selects a partition of the topic, and the leade
 is written there before it changes the state in memory, and answered when it is committed. So an answered change survives the end
 of this broker. If the disk refuses a record, nothing changes and the client gets an error. If a partition cannot be read
 completely, it is not served: a missing offset would send a consumer back to the beginning.
+
+A partition is loaded and handed over in slices. Meanwhile the coordinator has a part of its state in memory, so `check` refuses all
+requests for it, and `write` all records.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from functools import lru_cache, partial
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Final, TypeAlias
 
+from tautolog.core.backlog import at_once
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Buffer, Message
+from tautolog.core.log.log import Log
+from tautolog.core.messages._base import Message
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import Token
 from tautolog.core.partition.partition import Committed, Partition
 from tautolog.core.partition.replicas import Replicas
+from tautolog.core.partitioned import partition_of
 from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import Batch
-from tautolog.core.records.control import ControlType, read_end_marker
 from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Pair, batch_records
+from tautolog.core.records.record import Pair
+from tautolog.core.replay import Replay
 from tautolog.core.runtime import Runtime
+from tautolog.core.slices import KIBIBYTE, Job, Work
+from tautolog.core.timers import Timer
 
 READ_AGAIN_MS: Final = 5_000
 """The pause before the next attempt to read a partition that could not be read."""
 
+RELOAD_AGAIN_MS: Final = 1_000
+"""The shortest time between two loads after exceptions. The loaded state may cause the same exception at once."""
+
+MOST_BYTES: Final = 64 << 20
+"""The largest batch of a coordinator, even if `max.message.bytes` allows more."""
+
+TOO_LARGE: Final = ErrorCode.UNKNOWN_SERVER_ERROR
+"""The error of Kafka's coordinators for records that do not fit into a batch."""
+
+_READ_BYTES = 128 << 10
 _BATCH_OVERHEAD = 61
 _RECORD_OVERHEAD = 32  # an upper limit for the lengths and deltas of a record
 
-
-@lru_cache(maxsize=1024)
-def partition_of(name: str, partitions: int) -> int:
-    """The partition of a group or transaction: the absolute value of Java's hash of the id, modulo the number of partitions.
-
-    >>> [partition_of(name, 50) for name in ("", "orders", "order-processor", "größe")]
-    [0, 31, 23, 7]
-    """
-    value = 0
-    raw = name.encode("utf-16-be", "surrogatepass")
-    for high, low in zip(raw[::2], raw[1::2], strict=True):
-        value = (31 * value + (high << 8 | low)) & 0xFFFFFFFF
-    if value >= 0x80000000:
-        value = 0x100000000 - value
-    return value % partitions if value < 0x80000000 else 0
+__all__ = ["TOO_LARGE", "Journal", "Replay", "coordinator_of", "partition_of", "refuse"]
 
 
 def coordinator_of(image: Image, topic: str, name: str) -> int:
@@ -68,63 +71,15 @@ def refuse(answer: Message, error: ErrorCode) -> None:
                     refuse(part, error)
 
 
-Written: TypeAlias = tuple[int, Buffer | None, Buffer | None]
-"""The offset, the key and the value of a record."""
-
-
-class Replay:
-    """The content of one partition: the last value of each key, and the records of open transactions by producer id.
-
-    The keys have the order of their first records. If a transaction ends after later records of its keys, these stay valid.
-    """
-
-    def __init__(self) -> None:
-        self.latest: dict[bytes, bytes] = {}
-        self.open: dict[int, list[Written]] = {}
-        self._offsets: dict[bytes, int] = {}
-
-    def add(self, batch: Batch, chunk: Buffer, start_offset: int) -> list[Pair]:
-        """Add the records of the next batch, from `start_offset` on. Raises `RecordsError`.
-
-        Return the records that are valid from now on: those of this batch, or those of a transaction that has ended.
-        """
-        records = [record for record in batch_records(chunk, batch) if record.offset >= start_offset]
-        if batch.is_control:
-            written = self.open.pop(batch.producer_id, [])
-            marker = read_end_marker(records[0]) if records else None
-            valid = written if marker is not None and marker.type is ControlType.COMMIT else []
-        else:
-            valid = [(record.offset, record.key, record.value) for record in records]
-            if batch.is_transactional:
-                self.open.setdefault(batch.producer_id, []).extend(valid)
-                return []
-        applied: list[Pair] = []
-        for offset, raw, value in valid:
-            key = b"" if raw is None else bytes(raw)
-            if raw is None or self.replaced(offset, key):
-                continue
-            self._offsets[key] = offset
-            applied.append((raw, value))
-            if value is not None:
-                self.latest[key] = bytes(value)
-            else:
-                self.latest.pop(key, None)
-        return applied
-
-    def replaced(self, offset: int, key: Buffer | None) -> bool:
-        """Whether a valid record with this key comes after this offset."""
-        return offset < self._offsets.get(bytes(key or b""), -1)
-
-
-Load: TypeAlias = Callable[[int, Replay], None]
-Unload: TypeAlias = Callable[[int | None], None]
+Load: TypeAlias = Callable[[int, Replay], Work]
+Unload: TypeAlias = Callable[[int | None], Work]
 
 
 class Journal:
     """The partitions of the internal topic `topic` on this broker.
 
     When this broker becomes the leader of a partition, `load` gets the records. When another broker does, `unload` is
-    called with the partition, or with None if the topic was deleted.
+    called with the partition, or with None if the topic was deleted. An `unload` may be interrupted and called again.
     """
 
     def __init__(
@@ -145,48 +100,127 @@ class Journal:
         self._topic = topic
         self._load = load
         self._unload = unload
+        self._problems: dict[int, str] = {}  # the last one that was reported for each partition
         self._refused = False
+        self._sources: dict[int, Log] = {}
+        self._in_memory: set[int] = set()  # partitions of which the coordinator may have a state
+        self._pending: dict[int, Job | Timer] = {}
+        self._next_reload_ms: int | None = None
         self.epochs: dict[int, int] = {}
         """The leader epoch in which this broker coordinates each partition."""
         self.unread: dict[int, None] = {}
-        """The partitions that could not be read yet."""
+        """The partitions that are not loaded yet."""
+        self.busy: set[str] = set()
+        """The ids with a change that takes several steps. `check` refuses them, but `write` does not."""
+
+    # -- loading
 
     def changed(self, changes: Changes) -> None:
         """Called after each change of the metadata. Load the partitions that this broker leads now."""
         if any(topic.name == self._topic for topic in changes.deleted):
-            self._unload(None)
-            self.epochs.clear()
-            self.unread.clear()
+            for pending in self._pending.values():
+                pending.cancel()
+            for known in (self._pending, self._sources, self._in_memory, self.epochs, self.unread):
+                known.clear()
+            at_once(self._unload(None))  # because a new topic with this name may have other partitions
         topic = self._metadata.image.topics.get(self._topic)
         for topic_id, index in changes.partitions:
-            if topic is not None and topic_id == topic.topic_id:
-                partition = self._replicas.get(self._topic, index)
-                self._lead(index, partition.leader_epoch if partition is not None and partition.leads else None)
+            if topic is not None and topic_id == topic.topic_id and not self._follows(index):
+                self._hand_over(index)
 
-    def _lead(self, index: int, epoch: int | None) -> None:
-        """Coordinate one partition in this leader epoch. None means that another broker does this now."""
-        if self.epochs.get(index) == epoch:
+    def reload(self) -> None:
+        """Forget the state of all loaded partitions, because an exception may have left it half changed. Load it again."""
+        now_ms = self._runtime.now.monotonic_ms
+        loaded = [index for index in self.epochs if index not in self.unread]
+        if not loaded:
             return
-        if self.epochs.pop(index, None) is not None:
-            self.unread.pop(index, None)
-            self._unload(index)
-        if epoch is not None:
-            self.epochs[index] = epoch
-            self._read(index, epoch)
+        wait_ms = 0 if self._next_reload_ms is None else max(self._next_reload_ms - now_ms, 0)
+        self._next_reload_ms = now_ms + wait_ms + RELOAD_AGAIN_MS
+        self.unread |= dict.fromkeys(loaded)
+        for index in loaded:
+            self._hand_over(index, wait_ms or None)
 
-    def _read(self, index: int, epoch: int) -> None:
-        if self.epochs.get(index) != epoch:
-            return  # the leader has changed in the meantime, or the topic was deleted
+    def _follows(self, index: int) -> bool:
+        """Whether the coordinator knows who leads a partition. After a failure, the broker opens a partition again in the same epoch."""
+        partition = self._replicas.get(self._topic, index)
+        if partition is None or not partition.leads:
+            return index not in self.epochs
+        return self._sources.get(index) is partition.log and self.epochs[index] == partition.leader_epoch
+
+    def _hand_over(self, index: int, after_ms: int | None = None) -> None:
+        """Forget the state of a partition, and load it if this broker leads it. Start at once, or in a later step."""
+        pending = self._pending.pop(index, None)
+        if pending is not None:
+            pending.cancel()
+        partition = self._replicas.get(self._topic, index)
+        if partition is not None and partition.leads:
+            self._sources[index], self.epochs[index], self.unread[index] = partition.log, partition.leader_epoch, None
+        else:
+            for known in (self._sources, self.epochs, self.unread, self._problems):
+                known.pop(index, None)
+        if after_ms is not None:
+            self._pending[index] = self._runtime.after(after_ms, partial(self._hand_over, index))
+            return
+        again = partial(self._hand_over, index, READ_AGAIN_MS)
+        job = self._runtime.slices.start(f"the load of {self._topic}-{index}", self._handing_over(index), again)
+        if job.running:
+            self._pending[index] = job
+
+    def _handing_over(self, index: int) -> Work:
+        if index in self._in_memory:
+            yield from self._unload(index)
+            self._in_memory.discard(index)
+        if index not in self.epochs:
+            return
+        replay = Replay()
         try:
-            replay = self._replay(index)
+            yield from self._read(index, replay)
         except (StorageError, RecordsError) as error:
-            if index not in self.unread:
-                self._runtime.report("error", f"{self._topic}-{index} cannot be read: {error}")
-                self.unread[index] = None
-            self._runtime.after(READ_AGAIN_MS, partial(self._read, index, epoch))
+            self._complain(index, "cannot be read", error)
+            self._hand_over(index, READ_AGAIN_MS)
             return
-        self.unread.pop(index, None)
-        self._load(index, replay)
+        self._in_memory.add(index)
+        yield from self._load(index, replay)
+        del self.unread[index]
+        self._problems.pop(index, None)
+        self._report_skipped(f"{self._topic}-{index}", replay)
+
+    def _read(self, index: int, replay: Replay) -> Work:
+        """Read a partition to its end. Raises `StorageError` or `RecordsError` if it cannot be read completely."""
+        log = self._sources[index]
+        offset = log.start_offset
+        while True:
+            partition = self._replicas.get(self._topic, index)
+            if partition is None or partition.log is not log:
+                raise StorageError("the partition was closed")
+            found, size = [], 0
+            for batch, chunk in log.batches(offset):  # a new reader each time: the cleaner replaces files
+                found.append((batch, chunk))
+                size += batch.size
+                if size >= _READ_BYTES:
+                    break
+            if not found:
+                return
+            yield KIBIBYTE * (size >> 10)
+            for batch, chunk in found:
+                yield from replay.adding(batch, chunk, offset)
+            offset = found[-1][0].next_offset
+
+    def _report_skipped(self, where: str, replay: Replay) -> None:
+        for reason in replay.reasons:
+            self._runtime.report("error", f"{where}: {reason}")
+        if more := replay.skipped - len(replay.reasons):
+            self._runtime.report("error", f"{where}: {more} more records are skipped")
+        if replay.unknown:
+            self._runtime.report("warning", f"{where}: {replay.unknown} records of unknown types are skipped")
+
+    def _complain(self, index: int, problem: str, reason: object) -> None:
+        """Report a problem once while it lasts, because clients and timers try again many times."""
+        if self._problems.get(index) != problem:
+            self._problems[index] = problem
+            self._runtime.report("error", f"{self._topic}-{index} {problem}: {reason}")
+
+    # -- requests
 
     def partitions(self) -> int:
         """The number of partitions of the topic, or 0 before it exists."""
@@ -200,19 +234,25 @@ class Journal:
 
     def check(self, name: str) -> ErrorCode:
         """Return an error unless this broker coordinates the group or transaction and has loaded it."""
-        partition = self.partition(name)
+        error = self._state_of(self.partition(name))
+        return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if not error and name in self.busy else error
+
+    def _state_of(self, partition: Partition | None) -> ErrorCode:
         if partition is None or not partition.leads:
             return ErrorCode.NOT_COORDINATOR
-        if partition.index in self.unread:
-            return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-        return ErrorCode.NONE
+        if not self._follows(partition.index):
+            self._hand_over(partition.index, 0)
+        return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if partition.index in self.unread else ErrorCode.NONE
 
     def reply(self, names: Sequence[str], token: Token, answer: Message) -> None:
         """Answer a request when all records written so far for these groups or transactions are committed."""
-        for number, name in enumerate(names, 1):
-            partition = self.partition(name)
-            if partition is not None and partition.high_watermark < partition.log.end_offset:
-                self._wait(partition, partial(self._committed, names[number:], token, answer))
+        partitions = dict.fromkeys(map(self.partition, names))
+        self._reply([partition for partition in partitions if partition is not None], token, answer)
+
+    def _reply(self, partitions: list[Partition], token: Token, answer: Message) -> None:
+        for number, partition in enumerate(partitions, 1):
+            if partition.high_watermark < partition.log.end_offset:
+                self._wait(partition, partial(self._committed, partitions[number:], token, answer))
                 return
         self._runtime.reply(token, answer)
 
@@ -229,8 +269,8 @@ class Journal:
         timer = self._runtime.after(timeout_ms, partial(done, ErrorCode.REQUEST_TIMED_OUT))
         partition.when_committed(partition.log.end_offset, done)
 
-    def _committed(self, names: Sequence[str], token: Token, answer: Message, error: ErrorCode) -> None:
-        """The records of one group or transaction are committed.
+    def _committed(self, partitions: list[Partition], token: Token, answer: Message, error: ErrorCode) -> None:
+        """The records of one partition are committed.
 
         Later records do not delay the answer, even if the partition is busy.
         """
@@ -238,33 +278,79 @@ class Journal:
             refuse(answer, ErrorCode.NOT_COORDINATOR)
             self._runtime.reply(token, answer)
         else:
-            self.reply(names, token, answer)
+            self._reply(partitions, token, answer)
 
-    def write(self, name: str, records: Sequence[Pair], producer: tuple[int, int] | None = None) -> ErrorCode:
-        """Append the records of one group or transaction as one batch, or return an error.
+    # -- writing
+
+    def write(self, name: str, records: Iterable[Pair], producer: tuple[int, int] | None = None) -> ErrorCode:
+        """Append the records of one group or transaction as one batch, or report why not and return an error.
 
         `producer` is a producer id and its epoch. Then the records belong to the transaction of this producer. A full disk
-        gives COORDINATOR_NOT_AVAILABLE, so that clients try again.
+        gives COORDINATOR_NOT_AVAILABLE, so that clients try again. No more records are taken than a batch can have.
         """
-        partitions = self.partitions()
-        if not partitions:
-            return ErrorCode.NOT_COORDINATOR
-        partition = self._replicas.get(self._topic, partition_of(name, partitions))
-        if partition is None or not partition.leads:
-            return ErrorCode.NOT_COORDINATOR
+        partition = self.partition(name)
+        error = self._state_of(partition)
+        if error or partition is None:
+            return error
         if not partition.has_quorum():
+            self._complain(
+                partition.index, "accepts no writes", "it has fewer in-sync replicas than min.insync.replicas"
+            )
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
-        size = sum(len(key or b"") + len(value or b"") + _RECORD_OVERHEAD for key, value in records) + _BATCH_OVERHEAD
-        if size > partition.log.config.max_message_bytes:
-            return ErrorCode.UNKNOWN_SERVER_ERROR
+        batch, room = [], _room(partition)
+        for record in records:
+            batch.append(record)
+            room -= _size(record)
+            if room < 0:
+                return self._too_large(partition, name)
         try:
-            partition.append_internal(records, self._runtime.now, producer)
-        except StorageError as error:
-            if not self._refused:
-                self._runtime.report("error", f"{self._topic}-{partition.index} cannot be written: {error}")
+            partition.append_internal(batch, self._runtime.now, producer)
+        except StorageError as failure:
+            if not self._refused:  # one line is enough, because all partitions are on the same disk
+                self._runtime.report("error", f"{self._topic}-{partition.index} cannot be written: {failure}")
             self._refused = True
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         self._refused = False
+        self._problems.pop(partition.index, None)
+        return ErrorCode.NONE
+
+    def _too_large(self, partition: Partition, name: str) -> ErrorCode:
+        limit = _room(partition) + _BATCH_OVERHEAD
+        reason = f"it has more than {limit} bytes; see max.message.bytes of this topic"
+        self._complain(partition.index, f"cannot store a change of {name[:200]!r}", reason)
+        return TOO_LARGE
+
+    def split(self, name: str, records: Iterable[Pair]) -> Iterator[list[Pair]]:
+        """Divide records into batches for `write`. A record that fits into none is alone in its batch."""
+        partition = self.partition(name)
+        most = MOST_BYTES if partition is None else _room(partition)
+        batch: list[Pair] = []
+        room = most
+        for record in records:
+            size = _size(record)
+            if batch and size > room:
+                yield batch
+                batch, room = [], most
+            batch.append(record)
+            room -= size
+        if batch:
+            yield batch
+
+    def write_split(self, name: str, records: Sequence[Pair]) -> ErrorCode:
+        """Like `write`, with as many batches as necessary. A crash can keep only the first of them, so `load` must accept that.
+
+        If only some can be written, the partition is loaded again, because the caller takes back the whole change.
+        """
+        partition = self.partition(name)
+        if partition is None:
+            return ErrorCode.NOT_COORDINATOR
+        if max(map(_size, records), default=0) > _room(partition):
+            return self._too_large(partition, name)
+        for number, batch in enumerate(self.split(name, records)):
+            if error := self.write(name, batch):
+                if number:
+                    self._hand_over(partition.index, 0)
+                return error
         return ErrorCode.NONE
 
     def end_offset(self, name: str) -> int:
@@ -292,13 +378,11 @@ class Journal:
         else:
             then(self.check(name))
 
-    def _replay(self, index: int) -> Replay:
-        """Read one partition. Raises `StorageError` or `RecordsError` if it cannot be read completely."""
-        partition = self._replicas.get(self._topic, index)
-        if partition is None:
-            raise StorageError("the partition is not there")
-        replay = Replay()
-        start_offset = partition.log.start_offset
-        for batch, chunk in partition.log.batches(start_offset):
-            replay.add(batch, chunk, start_offset)
-        return replay
+
+def _room(partition: Partition) -> int:
+    return min(partition.log.config.max_message_bytes, MOST_BYTES) - _BATCH_OVERHEAD
+
+
+def _size(record: Pair) -> int:
+    key, value = record
+    return len(key or b"") + len(value or b"") + _RECORD_OVERHEAD

@@ -1,7 +1,7 @@
 """Bugs in the core of the broker: logs, partitions and groups."""
 
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.coordinator import GroupCoordinator
+from tautolog.core.groups.loading import Loading
 from tautolog.core.groups.offsets import Offsets
 from tautolog.core.groups.rebalances import Rebalances
 from tautolog.core.log.log import Log
@@ -67,7 +67,7 @@ def accepts_commits_of_any_generation(patch):
 
 
 def loses_committed_offsets_at_a_restart(patch):
-    patch.setattr(GroupCoordinator, "_decode", lambda self, index, records: ({}, []))
+    patch.setattr(Loading, "read", lambda self: iter(()))
 
 
 def assigns_the_same_partitions_to_all_members(patch):

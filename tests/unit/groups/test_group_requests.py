@@ -413,7 +413,7 @@ def test_loading_skips_and_reports_invalid_records(world):
     )
     world.restart()
     assert list(world.groups.groups) == ["g"]
-    assert [line.level for line in world.reports] == ["error", "error"]
+    assert [line.level for line in world.reports] == ["error", "error", "warning"]
     asked = fetch(OffsetFetchRequestTopics("t", partition_indexes=[0]))
     assert world.ask("offset_fetch", 9, asked).groups[0].topics[0].partitions[0].committed_offset == 5
 

@@ -329,7 +329,7 @@ def test_repeated_deletion_does_not_remove_the_states_of_a_group_that_was_replac
         list(world.wait(0))
         assert "g" not in world.groups.groups
     else:
-        world.groups.journal._lead(world.groups.journal.partition("g").index, 1)
+        world.groups.reload()
     member = ShareMember(world, "b", "t")
     member.beat()
     pass_time(world, 15_000, member)

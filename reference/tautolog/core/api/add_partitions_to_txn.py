@@ -21,7 +21,7 @@ from tautolog.core.messages.add_partitions_to_txn import (
 )
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
-from tautolog.core.transactions.transaction import Place, State
+from tautolog.core.transactions.transaction import Place
 
 KEY = 24
 VERSIONS = (0, 5)
@@ -76,7 +76,7 @@ def _errors(
             found = ErrorCode.INVALID_PRODUCER_EPOCH
         return dict.fromkeys(places, found)
     if asked.verify_only:
-        known = found.partitions if found.state is State.ONGOING else ()
+        known = found.open_in
         return {place: ErrorCode.NONE if place in known else ErrorCode.TRANSACTION_ABORTABLE for place in places}
     return dict.fromkeys(places, transactions.add(found, places, new_epochs=version >= _BY_BROKERS))
 

@@ -8,25 +8,31 @@ from __future__ import annotations
 
 from typing import cast
 
+from tautolog.core.api._sliced import in_slices
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.core.slices import RECORD, Work
 
 KEY = 42
 VERSIONS = (0, 3)
 
 
-def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
+def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Delete each group, or answer with an error for it. A duplicate group gets one answer."""
     body = cast("DeleteGroupsRequest", request.body)
     group_ids = list(dict.fromkeys(body.groups_names))
 
-    def delete(errors: dict[str, ErrorCode]) -> None:
-        results = [
-            DeletableGroupResult(group_id, errors.get(group_id) or broker.groups.delete(group_id))
-            for group_id in group_ids
-        ]
+    def deleting(errors: dict[str, ErrorCode]) -> Work:
+        results = []
+        for group_id in group_ids:
+            error = errors.get(group_id) or (yield from broker.groups.deleting(group_id))
+            results.append(DeletableGroupResult(group_id, error))
+            yield RECORD if error else 10 * RECORD
         broker.groups.journal.reply(group_ids, request.token, DeleteGroupsResponse(results=results))
+
+    def delete(errors: dict[str, ErrorCode]) -> None:
+        in_slices(broker, peer, "DeleteGroups", deleting(errors), broker.groups.reload)
 
     broker.groups.share_offsets.delete_all(group_ids, delete)

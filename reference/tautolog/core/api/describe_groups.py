@@ -27,7 +27,7 @@ ALL_OPERATIONS = sum(1 << operation for operation in (3, 6, 8, 10, 11))
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
-    """Describe each group, or answer with an error for it."""
+    """Describe each group, or answer with an error for it. A duplicate group gets one answer."""
     body = cast("DescribeGroupsRequest", request.body)
     answer = _answer(broker, request)
     if answer is not None:
@@ -36,7 +36,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
 
 def _answer(broker: Services, request: Request) -> DescribeGroupsResponse:
     body = cast("DescribeGroupsRequest", request.body)
-    answers = [_describe(broker, request.version, group_id) for group_id in body.groups]
+    answers = [_describe(broker, request.version, group_id) for group_id in dict.fromkeys(body.groups)]
     for answer in answers:
         if body.include_authorized_operations and not answer.error_code:
             answer.authorized_operations = ALL_OPERATIONS

@@ -67,7 +67,9 @@ def _find(broker: Services, version: int, wanted: OffsetCommitRequestTopic) -> t
 def _commit(broker: Services, version: int, body: OffsetCommitRequest, asked: list[_Asked]) -> None:
     offsets = broker.groups.offsets
     now_ms = broker.now.wall_ms
-    expires_ms = now_ms + body.retention_time_ms if version <= 4 and body.retention_time_ms != -1 else None
+    expires_ms = None
+    if version <= 4 and body.retention_time_ms != -1:
+        expires_ms = min(max(now_ms + body.retention_time_ms, 0), 2**63 - 1)
     refused = offsets.check_commit(
         version,
         body.group_id,

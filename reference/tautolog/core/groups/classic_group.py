@@ -19,8 +19,8 @@ from __future__ import annotations
 from enum import Enum
 from typing import ClassVar, Final
 
-from tautolog.core.errors import ErrorCode, InvariantBroken
-from tautolog.core.groups.group import CONSUMER, Group
+from tautolog.core.errors import ErrorCode
+from tautolog.core.groups.group import CONSUMER, LAST_EPOCH, Group
 from tautolog.core.groups.members import Member, Protocols
 from tautolog.core.groups.subscription import owned_by, read_assignment, topics_of
 from tautolog.core.records.errors import RecordsError
@@ -115,7 +115,7 @@ class ClassicGroup(Group):
     def become(self, state: GroupState, wall_ms: int) -> None:
         """Change the state. A change that is not in `TRANSITIONS` is a bug."""
         if state not in TRANSITIONS[self.state]:
-            raise InvariantBroken(f"group {self.group_id!r} cannot go from {self.state.value} to {state.value}")
+            raise RuntimeError(f"group {self.group_id!r} cannot go from {self.state.value} to {state.value}")
         self.initial = state is GroupState.PREPARING_REBALANCE and self.state is GroupState.EMPTY
         self.state = state
         self.state_since_ms = wall_ms
@@ -125,7 +125,7 @@ class ClassicGroup(Group):
 
         Without members, the group becomes Empty.
         """
-        self.generation += 1
+        self.generation = self.generation + 1 if 0 <= self.generation < LAST_EPOCH else 1
         self.pending_syncs.clear()
         if self.members:
             self.protocol_name = self.select_protocol()
@@ -260,12 +260,12 @@ class ClassicGroup(Group):
 
         With equal votes, the first one wins.
         """
-        candidates = [name for name, count in self.supporters.items() if count == len(self.members)]
+        candidates = {name for name, count in self.supporters.items() if count == len(self.members)}
         votes: dict[str, int] = {}
         for member in self.members.values():
             vote = member.vote(candidates)
             if vote is None:
-                raise InvariantBroken(f"group {self.group_id!r} has no protocol that all its members know")
+                raise RuntimeError(f"group {self.group_id!r} has no protocol that all its members know")
             votes[vote] = votes.get(vote, 0) + 1
         return max(votes, key=votes.__getitem__)
 

@@ -208,7 +208,7 @@ def value_reader(raw: Buffer) -> Reader:
 def read_epoch(raw: Buffer) -> tuple[int, int]:
     """Return the group epoch and the hash of the topics, or the assignment epoch and its time."""
     reader = value_reader(raw)
-    return reader.int32(), int.from_bytes(reader.tagged().get(0, b""), "big", signed=True)
+    return reader.int32(), int.from_bytes(reader.tagged().get(0, b"")[:8], "big", signed=True)
 
 
 read_assignment_epoch = read_epoch

@@ -14,7 +14,7 @@ from tautolog.core.groups.applicant import Applicant
 from tautolog.core.groups.classic_group import ClassicGroup, GroupState
 from tautolog.core.groups.consumer_group import ConsumerGroup
 from tautolog.core.groups.consumer_member import Assignment, ClassicMember, Place, Subscription
-from tautolog.core.groups.group import CONSUMER
+from tautolog.core.groups.group import CONSUMER, LAST_EPOCH
 from tautolog.core.groups.members import Member
 from tautolog.core.groups.records import group_key
 from tautolog.core.groups.subscription import read_assignment, topics_of, write_assignment
@@ -50,7 +50,12 @@ def upgraded(
     if old.is_empty():
         return new
     too_many = len(old.members) >= config.get_int("group.consumer.max.size")
-    if old.protocol_type != CONSUMER or too_many or not _allowed(config, "upgrade"):
+    if (
+        old.protocol_type != CONSUMER
+        or too_many
+        or not 0 <= old.generation <= LAST_EPOCH
+        or not _allowed(config, "upgrade")
+    ):
         raise RecordsError("the group must stay a classic group")
     for member in old.members.values():
         topics = topics_of(member.protocols[0][1])

@@ -8,50 +8,39 @@ and the leader of this partition coordinates the group (see `tautolog.core.journ
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Any, Final
+from typing import Any
 
+from tautolog.core.backlog import Attempt, at_once
 from tautolog.core.channel import BrokerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic_group import ClassicGroup
 from tautolog.core.groups.classic_members import ClassicMembers
-from tautolog.core.groups.consumer_group import ConsumerGroup
-from tautolog.core.groups.consumer_records import ConsumerKey
 from tautolog.core.groups.epoch_group import EpochGroup
-from tautolog.core.groups.group import CommittedOffset, Group
+from tautolog.core.groups.group import Group
 from tautolog.core.groups.heartbeat_steps import HeartbeatSteps
 from tautolog.core.groups.heartbeats import Heartbeats
 from tautolog.core.groups.joining import Joining
+from tautolog.core.groups.loading import Loading
 from tautolog.core.groups.membership import Membership
-from tautolog.core.groups.offsets import Offsets
+from tautolog.core.groups.offsets import Offsets, Position
 from tautolog.core.groups.rebalances import Rebalances
-from tautolog.core.groups.records import GroupKey, OffsetKey, read_group, read_key, read_offset
+from tautolog.core.groups.records import OffsetKey, group_key
 from tautolog.core.groups.share_group import ShareGroup
 from tautolog.core.groups.share_heartbeats import ShareHeartbeats
 from tautolog.core.groups.share_offsets import ShareOffsets
-from tautolog.core.groups.share_records import ShareKey
 from tautolog.core.groups.share_states import ShareStates
-from tautolog.core.groups.streams_group import StreamsGroup
 from tautolog.core.groups.streams_heartbeats import StreamsHeartbeats
-from tautolog.core.groups.streams_records import StreamsKey
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import Journal, Replay, partition_of
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.replicas import Replicas
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Pair
 from tautolog.core.runtime import Runtime
 from tautolog.core.share.states import States
 from tautolog.core.situations import Situation
+from tautolog.core.slices import ENTRY, RECORD, Job, Work
 from tautolog.core.topic_creation import TopicCreation
-
-_GROUP_CLASSES: Final[dict[type[ConsumerKey], type[EpochGroup]]] = {
-    ConsumerKey: ConsumerGroup,
-    ShareKey: ShareGroup,
-    StreamsKey: StreamsGroup,
-}
 
 
 class GroupCoordinator:
@@ -69,10 +58,11 @@ class GroupCoordinator:
         self._runtime = runtime
         self._config = config
         self._started = False
-        self.groups = Groups()
+        self._expiry: Job | None = None
         self.journal = Journal(
             runtime, metadata, config, replicas, topic=OFFSETS_TOPIC, load=self._load, unload=self._unload
         )
+        self.groups = Groups(self.journal.partitions)
         self.rebalances = Rebalances(runtime, config, self.journal)
         self.heartbeats = Heartbeats(runtime, metadata, config, self.groups, self.journal, self.rebalances)
         states = ShareStates(States(runtime, metadata, config, brokers), topic_creation, self.journal)
@@ -87,7 +77,7 @@ class GroupCoordinator:
         classic_members = ClassicMembers(metadata, config, self.heartbeats)
         self.joining = Joining(runtime, config, self.groups, self.journal, self.rebalances, classic_members)
         self.membership = Membership(runtime, self.groups, self.journal, self.rebalances, classic_members)
-        self.offsets = Offsets(runtime, config, self.groups, self.journal, self.rebalances)
+        self.offsets = Offsets(runtime, metadata, config, self.groups, self.journal, self.rebalances)
 
     # -- loading
 
@@ -99,80 +89,88 @@ class GroupCoordinator:
         if not self._started:
             self._started = True
             self._check_later()
+        self.journal.changed(changes)
         for topic in changes.deleted:
             self.offsets.topic_deleted(topic.name)
         for steps in self._steps.values():
             steps.changed(changes)
-        self.journal.changed(changes)
 
-    def _unload(self, index: int | None) -> None:
+    def reload(self) -> None:
+        """Load all groups from the log again, because an exception may have left them half changed.
+
+        Waiting requests get NOT_COORDINATOR, so their clients try again.
+        """
+        self.journal.reload()
+
+    def _unload(self, index: int | None) -> Work:
         """Another broker coordinates the groups of this partition now: answer the waiting requests with an error.
 
         None means all groups, because their topic was deleted.
         """
-        count = self.journal.partitions()
-        for group in list(self.groups.values()):
-            if index is not None and partition_of(group.group_id, count) != index:
-                continue
-            if group.state_name() in {"PreparingRebalance", "CompletingRebalance", "Reconciling"}:
-                self._runtime.reached.add(Situation.MOVED_REBALANCE)
-            self._close(group, ErrorCode.NOT_COORDINATOR)
-        self.offsets.open.unload(index)
+        for group_id in self.groups.keys_in(index):
+            group = self.groups.get(group_id)
+            if group is not None:
+                if group.state_name() in {"PreparingRebalance", "CompletingRebalance", "Reconciling"}:
+                    self._runtime.reached.add(Situation.MOVED_REBALANCE)
+                self._close(group, ErrorCode.NOT_COORDINATOR)
+                yield _cost(group)
+        yield from self.offsets.open.unload(index)
 
-    def _load(self, index: int, replay: Replay) -> None:
+    def _load(self, index: int, replay: Replay) -> Work:
         """Coordinate the groups of a partition.
 
-        Loaded members keep their last assignment. They must send a heartbeat before their session expires.
+        After partitions were added to the topic, older records of a group are in another partition. If this broker also has the
+        current one, their offsets count where the group has none.
         """
-        groups, committed = self._decode(index, replay.latest.items())
-        for key, offset in committed:
-            if key.group_id not in groups:
-                groups[key.group_id] = ClassicGroup(key.group_id)
-            groups[key.group_id].offsets.setdefault(key.topic, {})[key.partition] = offset
-        self.groups.update(groups)
-        for producer_id, records in replay.open.items():
-            for log_offset, raw, value in records:
-                if not replay.replaced(log_offset, raw):
-                    self.offsets.open.add(index, producer_id, log_offset, self._decode(index, [(raw, value)])[1])
-        largest = self._config.get_int("group.max.size")
-        for group in groups.values():
-            if isinstance(group, EpochGroup):
-                self._steps[group.type].loaded(group)
-            elif isinstance(group, ClassicGroup):
-                for member in group.members.values():
-                    self.rebalances.expect(group, member, member.session_timeout_ms)
-                if len(group.members) > largest or (group.members and group.leader_id is None):
-                    self.rebalances.prepare(group)
+        loading = Loading(replay, self._runtime.without)
+        yield from loading.read()
+        for key, committed in loading.offsets.items():
+            yield RECORD
+            if partition_of(key.group_id, self.journal.partitions()) == index or self._lacks(key):
+                self.offsets.load(key, committed)
+            else:
+                replay.skip(f"an offset of group {key.group_id[:200]!r}", "it belongs to another partition")
+        for producer_id, log_offset, key, committed in loading.open:
+            self.offsets.open.add(index, producer_id, log_offset, [(key, committed)])
+            yield RECORD
+        for group in loading.groups():
+            if partition_of(group.group_id, self.journal.partitions()) == index:
+                self._activate(group, replay)
+            else:
+                replay.skip(f"the group {group.group_id[:200]!r}", "it belongs to another partition")
+            yield _cost(group)
+        yield from self.offsets.catch_up(index)
 
-    def _decode(
-        self, index: int, records: Iterable[Pair]
-    ) -> tuple[dict[str, Group], list[tuple[OffsetKey, CommittedOffset]]]:
-        """Read the groups and the offsets in these records. An unreadable record is skipped and reported."""
-        groups: dict[str, Group] = {}
-        offsets = []
-        for raw, value in records:
-            try:
-                key = None if raw is None or value is None else read_key(raw)
-                if value is None or key is None:
-                    continue
-                if isinstance(key, GroupKey):
-                    groups[key.group_id] = read_group(key.group_id, value)
-                elif isinstance(key, ConsumerKey):
-                    kind = _GROUP_CLASSES[type(key)]
-                    group = groups.get(key.group_id)
-                    if not isinstance(group, kind):
-                        group = groups[key.group_id] = kind(key.group_id, self._runtime.without)
-                    group.learn(key, value)
-                else:
-                    offsets.append((key, read_offset(value)))
-            except RecordsError as error:
-                self._runtime.report("error", f"a record in {OFFSETS_TOPIC}-{index} is passed over: {error}")
-        return groups, offsets
+    def _lacks(self, key: OffsetKey) -> bool:
+        """Whether this broker coordinates a group that has no such offset."""
+        group = self.groups.get(key.group_id)
+        known = group is not None and key.partition in group.offsets.get(key.topic, ())
+        return not known and self.journal.check(key.group_id) is not ErrorCode.NOT_COORDINATOR
+
+    def _activate(self, group: Group, replay: Replay) -> None:
+        """Loaded members keep their last assignment. They must send a heartbeat before their session expires."""
+        before = self.groups.get(group.group_id)
+        if before is not None:
+            group.offsets = before.offsets
+        self.groups[group.group_id] = group
+        if isinstance(group, EpochGroup):
+            if problem := group.repair():
+                replay.skip(f"a part of the {group.type} group {group.group_id[:200]!r}", problem)
+            self._steps[group.type].loaded(group)
+        elif isinstance(group, ClassicGroup):
+            for member in group.members.values():
+                self.rebalances.expect(group, member, member.session_timeout_ms)
+            if len(group.members) > self._config.get_int("group.max.size") or (group.members and not group.leader_id):
+                self.rebalances.prepare(group)
 
     # -- deleting
 
     def delete(self, group_id: str) -> ErrorCode:
-        """Delete a group without members, and its offsets."""
+        """Delete a group without members, and its offsets, in this step."""
+        return at_once(self.deleting(group_id))
+
+    def deleting(self, group_id: str) -> Attempt:
+        """The same in slices. Meanwhile the group refuses all requests, so that it stays empty."""
         error = self.journal.check(group_id)
         if error:
             return error
@@ -181,31 +179,64 @@ class GroupCoordinator:
             return ErrorCode.GROUP_ID_NOT_FOUND
         if not group.is_empty():
             return ErrorCode.NON_EMPTY_GROUP
-        return self._delete(group)
+
+        def all_of_them(current: Group, positions: list[Position]) -> list[Position]:
+            return positions if current is group else []
+
+        self.journal.busy.add(group_id)
+        try:
+            error = yield from self.offsets.remove(group_id, all_of_them)
+        finally:
+            self.journal.busy.discard(group_id)
+        if self.groups.get(group_id) is not group:
+            return ErrorCode.NOT_COORDINATOR
+        # a transaction may have committed offsets meanwhile
+        return error or (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if group.offsets else self._delete(group))
 
     def _delete(self, group: Group) -> ErrorCode:
-        error = self.offsets.delete_group(group)
+        """Delete a group that has neither members nor offsets."""
+        records = group.tombstones() if isinstance(group, EpochGroup) else [(group_key(group.group_id), None)]
+        error = self.journal.write_split(group.group_id, records)
         if not error:
             self._close(group, ErrorCode.UNKNOWN_MEMBER_ID)
         return error
 
     def _close(self, group: Group, error: ErrorCode) -> None:
         """Forget a group that was deleted or has moved. Its waiting requests get this error."""
+        del self.groups[group.group_id]
+        self.offsets.closed(group)
         if isinstance(group, EpochGroup):
             self._steps[group.type].unloaded(group)
         elif isinstance(group, ClassicGroup):
             self.rebalances.close(group, error)
-        del self.groups[group.group_id]
 
     def _check_later(self) -> None:
-        interval_ms = self._config.get_int("offsets.retention.check.interval.ms")
-        self._runtime.timers.at(self._runtime.now.monotonic_ms + interval_ms, self._check)
+        self._runtime.after(self._config.get_int("offsets.retention.check.interval.ms"), self._check)
 
     def _check(self) -> None:
-        """Delete expired offsets and empty groups. Share groups stay until somebody deletes them, because they have a state."""
-        for group in list(self.groups.values()):
-            self.offsets.expire(group)
-            waits = isinstance(group, ShareGroup) or (isinstance(group, ClassicGroup) and group.pending_joins)
-            if group.is_empty() and not group.offsets and not waits:
-                self._delete(group)
         self._check_later()
+        if self._expiry is None or not self._expiry.running:
+            self._expiry = self._runtime.slices.start("the expiry of offsets", self._expiring(), self.reload)
+
+    def _expiring(self) -> Work:
+        """Delete expired offsets and empty groups. If a write fails, the journal reports it, and the next round tries again.
+
+        Share groups stay until somebody deletes them, because they have a state.
+        """
+        for group_id in list(self.groups):
+            yield RECORD
+            if self.journal.check(group_id):
+                continue
+            yield from self.offsets.remove(group_id, self.offsets.expired)
+            group = self.groups.get(group_id)
+            waits = isinstance(group, ShareGroup) or (isinstance(group, ClassicGroup) and group.pending_joins)
+            if group is not None and group.is_empty() and not group.offsets and not waits:
+                if not self.journal.check(group_id):
+                    self._delete(group)
+                yield 10 * RECORD
+
+
+def _cost(group: Group) -> int:
+    """The cost of starting or ending the timers of a group."""
+    members = len(group.members) if isinstance(group, ClassicGroup | EpochGroup) else 0
+    return RECORD * (1 + members) + ENTRY * len(group.offsets)

@@ -10,13 +10,14 @@ back. `consumer_records`, `share_records` and `streams_records` have the formats
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import ClassVar, Protocol
 
 from tautolog.core.groups.consumer_member import Assignment, Place, Subscription
 from tautolog.core.groups.consumer_records import ConsumerKey, Kind
-from tautolog.core.groups.group import Group
+from tautolog.core.groups.group import LAST_EPOCH, Group
 from tautolog.core.messages._base import Buffer
 from tautolog.core.protections import Protection
 from tautolog.core.records.record import Pair
@@ -63,6 +64,7 @@ class EpochGroup(Group):
     """One group. `without` are the protections that a simulation has switched off."""
 
     __slots__ = (
+        "_owed",
         "_undo",
         "assigned_ms",
         "assignment_epoch",
@@ -70,6 +72,7 @@ class EpochGroup(Group):
         "epoch",
         "members",
         "targets",
+        "topics",
         "topics_hash",
         "unwritten",
         "without",
@@ -87,10 +90,13 @@ class EpochGroup(Group):
         self.assigned_ms = 0
         """The time of the last target assignment (wall clock)."""
         self.members: dict[str, Subscription] = {}
+        self.topics: Counter[str] = Counter()
+        """The number of members that name each topic."""
         self.assignments: dict[str, Assignment] = {}
         self.targets: dict[str, frozenset[Place]] = {}
         self.unwritten: list[Pair] = []
         self._undo: list[Callable[[], None]] = []
+        self._owed = 0  # the first records in `unwritten` are those of `repair`, and are never undone
 
     # -- questions
 
@@ -104,11 +110,11 @@ class EpochGroup(Group):
 
     def subscribed(self) -> dict[str, None]:
         """Return the topics of all members."""
-        return {name: None for member in self.members.values() for name in self.topics_of(member)}
+        return dict.fromkeys(self.topics)
 
     def is_subscribed(self, topic: str) -> bool:
         """See `Group.is_subscribed`."""
-        return any(topic in self.topics_of(member) for member in self.members.values())
+        return topic in self.topics
 
     # -- changes
 
@@ -121,11 +127,18 @@ class EpochGroup(Group):
     def set_member(self, member_id: str, member: Subscription | None) -> None:
         """Add, change or remove a member. It keeps its target and its assignment."""
         self._changing(partial(self.set_member, member_id, self.members.get(member_id)))
+        if member_id in self.members:
+            self._count(self.members[member_id], -1)
         if member is None:
             self.members.pop(member_id, None)
         else:
             self.members[member_id] = member
+            self._count(member, 1)
         self.unwritten.append(self.records.member_record(self.group_id, member_id, member))
+
+    def _count(self, member: Subscription, step: int) -> None:
+        """Count a member that comes or goes, so that no heartbeat must look at all members."""
+        count(self.topics, member.topics, step)
 
     def set_target(self, member_id: str, places: frozenset[Place] | None) -> None:
         """Change the target assignment of one member."""
@@ -165,18 +178,37 @@ class EpochGroup(Group):
             case Kind.ASSIGNMENT:
                 self.set_assignment(key.name, self.records.read_assignment(raw))
 
-    def loaded(self) -> None:
-        """All records were read. If some were damaged, keep only whole members."""
-        for member_id in self.members.keys() ^ self.assignments.keys():
-            self.remove(member_id)
-        self.written()
+    def repair(self) -> str | None:
+        """All records were read. Remove what no coordinator can have meant, and return the reason if there was something.
+
+        A removed member joins again. The records of the repair go into the log with the next change of the group.
+        """
+        problem = None
+        if not (0 < self.epoch <= LAST_EPOCH and 0 < self.assignment_epoch <= LAST_EPOCH):
+            problem = "its epoch is impossible or used up, so its members must join again"
+            for member_id in list(self.members):
+                self.remove(member_id)
+            self.set_epoch(1, 0)
+            self.set_assignment_epoch(1, 0)
+        for member_id in self.members | self.assignments | self.targets:
+            if not self._is_whole(member_id):
+                problem = problem or f"the records of member {member_id[:200]!r} are incomplete or impossible"
+                self.remove(member_id)
+        if self.unwritten or self.assignment_epoch > self.epoch:
+            self.set_epoch(max(self.epoch, self.assignment_epoch) + 1, self.topics_hash)
+        self._undo.clear()
+        self._owed = len(self.unwritten)
+        return problem
+
+    def _is_whole(self, member_id: str) -> bool:
+        return member_id in self.members and member_id in self.assignments
 
     def tombstones(self) -> list[Pair]:
         """Return the records that delete the group from the log."""
         gone = type(self)(self.group_id)
         for member_id in self.members:
             gone.remove(member_id)
-        return [*gone.unwritten, *self.records.group_tombstones(self.group_id)]
+        return [*self.unwritten[: self._owed], *gone.unwritten, *self.records.group_tombstones(self.group_id)]
 
     def remove(self, member_id: str) -> None:
         """Remove a member and free its partitions."""
@@ -191,9 +223,19 @@ class EpochGroup(Group):
         """The records of all changes are in the log."""
         self.unwritten.clear()
         self._undo.clear()
+        self._owed = 0
 
     def undo(self) -> None:
         """Take back all changes since the last call of `written`."""
         for undo in reversed(self._undo.copy()):
             undo()
-        self.written()
+        self._undo.clear()
+        del self.unwritten[self._owed :]
+
+
+def count(counter: Counter[str], names: Iterable[str], step: int) -> None:
+    """Add `step` to the count of each name. A name with the count 0 is removed."""
+    for name in dict.fromkeys(names):
+        counter[name] += step
+        if not counter[name]:
+            del counter[name]

@@ -75,6 +75,13 @@ class ExclusiveGroup(EpochGroup):
         if member is not None and member.instance_id is not None:
             self.static[member.instance_id] = member_id
 
+    def _is_whole(self, member_id: str) -> bool:
+        """Of several members with the same instance id, only the last one stays."""
+        if not super()._is_whole(member_id):
+            return False
+        instance_id = self.members[member_id].instance_id
+        return instance_id is None or self.static.get(instance_id) == member_id
+
     def set_assignment(self, member_id: str, new: Assignment | None) -> None:
         """See `EpochGroup.set_assignment`."""
         before = self.assignments.get(member_id)

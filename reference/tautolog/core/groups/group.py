@@ -15,6 +15,9 @@ from tautolog.core.messages._base import ZERO_UUID
 CONSUMER: Final = "consumer"
 """The protocol type of consumers. Their metadata contains the topics that they read. Kafka Connect has another type."""
 
+LAST_EPOCH: Final = 2**31 - 2**28
+"""A generation or a group epoch starts again when it is above this number. So it always fits into its 32 bits."""
+
 
 class CommittedOffset(NamedTuple):
     """A committed offset: the next offset to read, the epoch of the record before it, and a note of the client.

@@ -14,6 +14,7 @@ from abc import ABC, abstractmethod
 from hashlib import blake2b
 from typing import ClassVar, Final, Generic, NamedTuple, TypeVar, cast
 
+from tautolog.core.backlog import RETRY_MS
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource, Value
@@ -152,7 +153,7 @@ class HeartbeatSteps(ABC, Generic[G]):
         """The session of a member has expired (`expire_session` in the model)."""
         group = self._groups.get(group_id)
         if isinstance(group, self.group_class) and member_id in group.members and self.remove(group, member_id):
-            self.expect(group, member_id)  # the log cannot be written now: try again later
+            self._sessions.expect(group_id, member_id, RETRY_MS)  # the log cannot be written now: try again later
 
     # -- the coordinator moves
 
@@ -163,7 +164,6 @@ class HeartbeatSteps(ABC, Generic[G]):
 
     def loaded(self, group: G) -> None:
         """Coordinate a group from now on. Its members must send a heartbeat before their sessions expire."""
-        group.loaded()
         self._checked.discard(group.group_id)
         for member_id in group.members:
             self.expect(group, member_id)

@@ -29,7 +29,7 @@ from tautolog.core.groups.rebalances import Rebalances
 from tautolog.core.groups.records import group_key, group_value, too_long
 from tautolog.core.groups.sessions import Sessions
 from tautolog.core.groups.table import Groups
-from tautolog.core.journal import Journal
+from tautolog.core.journal import TOO_LARGE, Journal
 from tautolog.core.messages import consumer_group_heartbeat as messages
 from tautolog.core.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
@@ -161,7 +161,7 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
         """
         if not changed and group.group_id in self._checked:
             return
-        wanted = {member.pattern for member in group.members.values()} - {""}
+        wanted = set(group.patterns)
         postponed = wanted - group.matches.keys() if changed else set()
         group.may_use = {pattern: may_use for pattern, may_use in group.may_use.items() if pattern in wanted}
         # without the library, the group keeps the topics that another broker has found
@@ -194,7 +194,9 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
     # -- leaving
 
     def _write_removal(self, group: ConsumerGroup) -> ErrorCode:
-        return self.downgrade(group) if can_downgrade(group, self._config) else super()._write_removal(group)
+        error = self.downgrade(group) if can_downgrade(group, self._config) else TOO_LARGE
+        # a group that does not fit into the one record of a classic group stays a consumer group
+        return super()._write_removal(group) if error is TOO_LARGE else error
 
     def downgrade(self, group: ConsumerGroup) -> ErrorCode:
         """All members use the classic protocol: the group becomes a classic group again, and its members join once more."""

@@ -5,6 +5,8 @@ This module has only data. The rules are in `group` and `rebalances`.
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 from tautolog.core.node import Token
 from tautolog.core.timers import Timer
 
@@ -77,7 +79,7 @@ class Member:
         """Return the metadata of the member for one protocol."""
         return next((metadata for name, metadata in self.protocols if name == protocol), b"")
 
-    def vote(self, candidates: list[str]) -> str | None:
+    def vote(self, candidates: Container[str]) -> str | None:
         """Return the member's first protocol that is a candidate."""
         return next((name for name, _ in self.protocols if name in candidates), None)
 

@@ -8,26 +8,30 @@ offset may be outside of the log.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import islice
 from typing import Final
 
+from tautolog.core.backlog import Attempt, Backlog, at_once
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic_group import ClassicGroup, GroupState
 from tautolog.core.groups.consumer_member import Place
-from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import CONSUMER, CommittedOffset, Group
 from tautolog.core.groups.open_offsets import OpenOffsets
 from tautolog.core.groups.rebalances import Rebalances
-from tautolog.core.groups.records import MAX_STRING, OffsetKey, group_key, offset_key, offset_value, too_long
+from tautolog.core.groups.records import MAX_STRING, OffsetKey, offset_key, offset_value, too_long
 from tautolog.core.groups.share_group import ShareGroup
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import Journal, partition_of
 from tautolog.core.messages._base import ZERO_UUID
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partitioned import unlink
 from tautolog.core.protections import Protection
 from tautolog.core.runtime import Runtime
 from tautolog.core.situations import Situation
+from tautolog.core.slices import ENTRY, RECORD, Work
 
 Position = tuple[str, int]
 """A topic and one of its partitions."""
@@ -38,19 +42,56 @@ OF_TRANSACTION: Final = 0
 SENDS_EPOCHS: Final = 9
 """The first version of OffsetCommit that has member epochs and their errors."""
 
+_SLICE_BYTES: Final = 32 << 10
+"""The size of the keys of the offsets that are deleted in one slice."""
+
 
 class Offsets:
     """The committed offsets of all groups of this broker. `groups` is the coordinator's table."""
 
     def __init__(
-        self, runtime: Runtime, config: BrokerConfig, groups: Groups, journal: Journal, rebalances: Rebalances
+        self,
+        runtime: Runtime,
+        metadata: Metadata,
+        config: BrokerConfig,
+        groups: Groups,
+        journal: Journal,
+        rebalances: Rebalances,
     ) -> None:
         self._runtime = runtime
         self._config = config
         self._groups = groups
         self._journal = journal
         self._rebalances = rebalances
+        self._metadata = metadata
         self.open = OpenOffsets()
+        self._groups_of: dict[str, dict[str, None]] = {}  # the groups that have offsets of each topic
+        self._ended_meanwhile: dict[int, list[tuple[int, bool]]] = {}
+        self._orphans = Backlog(runtime, "the removal of offsets", self._remove_orphans, journal.reload)
+
+    # -- loading
+
+    def load(self, key: OffsetKey, committed: CommittedOffset) -> None:
+        """Use an offset from the log. If its record has no topic id, it belongs to the current topic with its name."""
+        if committed.topic_id == ZERO_UUID and (topic := self._metadata.image.topics.get(key.topic)) is not None:
+            committed = committed._replace(topic_id=topic.topic_id)
+        self._learn([(key, committed)])
+
+    def catch_up(self, index: int) -> Work:
+        """End the transactions whose markers came during the load of a partition. The caller must not yield after this.
+
+        The load may have read some of them. A second end changes nothing, because no transaction could begin meanwhile.
+        """
+        while ended := self._ended_meanwhile.pop(index, None):
+            for producer_id, committed in ended:
+                offsets = self.open.end(index, producer_id, committed=committed)
+                self._learn(offsets.items())
+                yield RECORD + ENTRY * len(offsets)
+
+    def closed(self, group: Group) -> None:
+        """The coordinator has forgotten a group."""
+        for topic in group.offsets:
+            unlink(self._groups_of, topic, group.group_id)
 
     # -- commit
 
@@ -127,10 +168,10 @@ class Offsets:
         """
         if not commits:
             return ErrorCode.NONE
-        records = [
+        records = (
             (offset_key(group_id, topic, partition), offset_value(committed))
             for (topic, partition), committed in commits.items()
-        ]
+        )
         error = self._journal.write(group_id, records, producer)
         if error:
             return error
@@ -150,14 +191,26 @@ class Offsets:
 
     def end_transaction(self, index: int, producer_id: int, *, committed: bool) -> None:
         """A transaction has ended in this partition of `__consumer_offsets`."""
-        self._learn(self.open.end(index, producer_id, committed=committed).items())
+        if index in self._journal.unread:
+            self._ended_meanwhile.setdefault(index, []).append((producer_id, committed))
+        else:
+            self._learn(self.open.end(index, producer_id, committed=committed).items())
 
     def _learn(self, offsets: Iterable[tuple[OffsetKey, CommittedOffset]]) -> None:
         for key, committed in offsets:
             group = self._groups.get(key.group_id)
             if group is None:
                 group = self._groups[key.group_id] = ClassicGroup(key.group_id)
-            group.offsets.setdefault(key.topic, {})[key.partition] = committed
+            partitions = group.offsets.get(key.topic)
+            if partitions is None:
+                partitions = group.offsets[key.topic] = {}
+                self._groups_of.setdefault(key.topic, {})[key.group_id] = None
+            partitions[key.partition] = committed
+            if self._is_orphan(committed):  # its topic was deleted before the load, or during its transaction
+                self._orphans.add_later((key.group_id, key.topic))
+
+    def _is_orphan(self, committed: CommittedOffset) -> bool:
+        return committed.topic_id not in self._metadata.image.by_id and committed.topic_id != ZERO_UUID
 
     def metadata_fits(self, metadata: str, *, with_expiry: bool) -> bool:
         """Return whether the client's note is short enough. Like Java, this counts UTF-16 units."""
@@ -195,7 +248,10 @@ class Offsets:
         group = self._groups.get(group_id)
         if group is not None:
             for topic, partitions in sorted(group.offsets.items()):
-                yield topic, sorted(partitions)
+                if indexes := sorted(
+                    index for index, committed in partitions.items() if not self._is_orphan(committed)
+                ):
+                    yield topic, indexes
 
     # -- delete
 
@@ -224,29 +280,54 @@ class Offsets:
         return self._forget(group, kept)
 
     def topic_deleted(self, topic: str) -> None:
-        """Delete the offsets of a deleted topic."""
-        for group in self._groups.values():
-            self._forget(group, [(topic, partition) for partition in group.offsets.get(topic, {})])
+        """Delete the offsets of a deleted topic. A write that fails is repeated."""
+        self._orphans.add((group_id, topic) for group_id in self._groups_of.get(topic, ()))
+
+    def _remove_orphans(self, key: tuple[str, str]) -> Attempt:
+        group_id, topic = key
+
+        def orphans(group: Group, positions: list[Position]) -> list[Position]:
+            return [position for position in positions if self._is_orphan(group.offsets[topic][position[1]])]
+
+        return self.remove(group_id, orphans, topic)
+
+    def remove(
+        self, group_id: str, choose: Callable[[Group, list[Position]], list[Position]], only: str | None = None
+    ) -> Attempt:
+        """Delete the offsets of a group that `choose` returns. It gets some at a time, of all topics or `only` of one."""
+        group = self._groups.get(group_id)
+        offsets = {} if group is None else group.offsets
+        topics = offsets if only is None else {only: offsets.get(only, {})}
+        found = ((topic, index) for topic in list(topics) for index in list(topics.get(topic, ())))
+        while some := list(islice(found, max(_SLICE_BYTES // (len(group_id) + 64), 1))):
+            group = self._groups.get(group_id)
+            if group is None:
+                break
+            chosen = choose(group, [(topic, index) for topic, index in some if index in group.offsets.get(topic, ())])
+            if error := self._forget(group, chosen):
+                return error
+            yield ENTRY * len(some) + (RECORD + len(group_id) // 64) * len(chosen) + 5 * RECORD * bool(chosen)
+        return ErrorCode.NONE
 
     def _forget(self, group: Group, positions: list[Position]) -> ErrorCode:
-        if not positions:
-            return ErrorCode.NONE
-        records: list[tuple[bytes | None, bytes | None]] = [
-            (offset_key(group.group_id, topic, partition), None) for topic, partition in positions
-        ]
-        error = self._journal.write(group.group_id, records)
-        if not error:
-            self._replace(OffsetKey(group.group_id, *position) for position in positions)
-            for topic, partition in positions:
+        """Write tombstones in as many batches as necessary. After an error, the offsets of the earlier batches are deleted."""
+        group_id, left = group.group_id, iter(positions)
+        for batch in self._journal.split(group_id, ((offset_key(group_id, *position), None) for position in positions)):
+            if error := self._journal.write(group_id, batch):
+                return error
+            deleted = list(islice(left, len(batch)))
+            self._replace(OffsetKey(group_id, *position) for position in deleted)
+            for topic, partition in deleted:
                 del group.offsets[topic][partition]
                 if not group.offsets[topic]:
                     del group.offsets[topic]
-        return error
+                    unlink(self._groups_of, topic, group_id)
+        return ErrorCode.NONE
 
     # -- expiry
 
-    def expired(self, group: Group) -> list[Position]:
-        """Return the expired offsets (KIP-211).
+    def expired(self, group: Group, positions: list[Position]) -> list[Position]:
+        """Return those of these offsets that have expired (KIP-211, `expire_offset` in the model).
 
         The time starts at the end of the last generation. It starts at the commit if the group never had members or
         no longer reads the topic. Offsets do not expire during a rebalance, or while a transaction replaces them.
@@ -259,27 +340,15 @@ class Offsets:
         now_ms = self._runtime.now.wall_ms
         return [
             (topic, partition)
-            for topic, partitions in group.offsets.items()
-            if from_commit or not group.is_subscribed(topic)
-            for partition, committed in partitions.items()
-            if now_ms >= _end_of(committed, since_ms, retention_ms)
+            for topic, partition in positions
+            if now_ms >= _end_of(group.offsets[topic][partition], since_ms, retention_ms)
+            and (from_commit or not group.is_subscribed(topic))
             and OffsetKey(group.group_id, topic, partition) not in self.open
         ]
 
     def expire(self, group: Group) -> None:
-        """Delete expired offsets (`expire_offset` in the model). If the write fails, the next call tries again."""
-        self._forget(group, self.expired(group))
-
-    def delete_group(self, group: Group) -> ErrorCode:
-        """Write tombstones for a group and all of its offsets."""
-        deleted = group.tombstones() if isinstance(group, EpochGroup) else [(group_key(group.group_id), None)]
-        keys = [
-            OffsetKey(group.group_id, topic, index) for topic, indexes in group.offsets.items() for index in indexes
-        ]
-        error = self._journal.write(group.group_id, [*((offset_key(*key), None) for key in keys), *deleted])
-        if not error:
-            self._replace(keys)
-        return error
+        """Delete the expired offsets of one group in this step. If a write fails, the next call tries again."""
+        at_once(self.remove(group.group_id, self.expired))
 
 
 def _end_of(committed: CommittedOffset, since_ms: int | None, retention_ms: int) -> int:

@@ -11,24 +11,31 @@ from collections.abc import Iterable
 
 from tautolog.core.groups.group import CommittedOffset
 from tautolog.core.groups.records import OffsetKey
+from tautolog.core.partitioned import unlink
+from tautolog.core.slices import ENTRY, Work
 
 
 class OpenOffsets:
     """The offsets in open transactions, by partition of `__consumer_offsets` and producer id."""
 
     def __init__(self) -> None:
-        self._open: dict[tuple[int, int], dict[OffsetKey, tuple[int, CommittedOffset]]] = {}
+        self._open: dict[int, dict[int, dict[OffsetKey, tuple[int, CommittedOffset]]]] = {}
+        self._holders: dict[OffsetKey, dict[tuple[int, int], None]] = {}
 
     def add(
         self, index: int, producer_id: int, log_offset: int, offsets: Iterable[tuple[OffsetKey, CommittedOffset]]
     ) -> None:
         """Add offsets that a producer has committed in its transaction, with their place in the log."""
-        known = self._open.setdefault((index, producer_id), {})
-        known.update((key, (log_offset, committed)) for key, committed in offsets)
+        known = self._open.setdefault(index, {}).setdefault(producer_id, {})
+        for key, committed in offsets:
+            known[key] = log_offset, committed
+            self._holders.setdefault(key, {})[index, producer_id] = None
 
     def end(self, index: int, producer_id: int, *, committed: bool) -> dict[OffsetKey, CommittedOffset]:
         """Remove the offsets of a transaction that has ended, and return those that are valid now."""
-        ended = self._open.pop((index, producer_id), {})
+        ended = self._open.get(index, {}).pop(producer_id, {})
+        for key in ended:
+            unlink(self._holders, key, (index, producer_id))
         if not committed:
             return {}
         for key, (log_offset, _) in ended.items():
@@ -37,19 +44,23 @@ class OpenOffsets:
 
     def replace(self, key: OffsetKey, log_offset: int) -> None:
         """This place in the log has a new commit or a deletion: forget the earlier ones."""
-        for offsets in self._open.values():
-            if key in offsets and offsets[key][0] < log_offset:
+        for index, producer_id in list(self._holders.get(key, ())):
+            offsets = self._open[index][producer_id]
+            if offsets[key][0] < log_offset:
                 del offsets[key]
+                unlink(self._holders, key, (index, producer_id))
 
-    def unload(self, index: int | None) -> None:
+    def unload(self, index: int | None) -> Work:
         """Forget the offsets of one partition, or of all."""
-        for place in [place for place in self._open if index in {None, place[0]}]:
-            del self._open[place]
+        for one in list(self._open) if index is None else [index]:
+            for producer_id, offsets in list(self._open.get(one, {}).items()):
+                self.end(one, producer_id, committed=False)
+                yield ENTRY * (1 + len(offsets))
 
     def __bool__(self) -> bool:
         """Whether there are any."""
-        return bool(self._open)
+        return bool(self._holders)
 
     def __contains__(self, key: OffsetKey) -> bool:
         """Whether an open transaction has committed this offset."""
-        return any(key in offsets for offsets in self._open.values())
+        return key in self._holders

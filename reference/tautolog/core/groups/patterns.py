@@ -18,6 +18,11 @@ except ImportError:
 AVAILABLE: Final = re2 is not None
 """Whether the library is installed."""
 
+MOST_INSTRUCTIONS: Final = 20_000
+"""The largest compiled expression. The time for each character of a name grows with this size."""
+MOST_UNICODE_CLASSES: Final = 64
+"""RE2 needs long to parse each of them, before it looks at the size."""
+
 
 class BadPattern(ValueError):  # noqa: N818  # what the client sent, not a mistake of the caller
     """The text is not a regular expression."""
@@ -28,7 +33,13 @@ def _compiled(pattern: str) -> Any:
     options = re2.Options()
     options.log_errors = False
     options.max_mem = 1 << 20
-    return re2.compile(pattern, options)
+    options.never_capture = True
+    if pattern.lower().count("\\p") > MOST_UNICODE_CLASSES:
+        raise re2.error("too many Unicode classes")
+    compiled = re2.compile(pattern, options)
+    if compiled.programsize > MOST_INSTRUCTIONS:
+        raise re2.error("pattern too large")
+    return compiled
 
 
 def check(pattern: str) -> None:

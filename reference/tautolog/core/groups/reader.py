@@ -9,6 +9,7 @@ from tautolog.core.messages._base import Buffer
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.varint import read_compact_bytes, read_compact_string, read_unsigned
 
+_LONGEST: Final = 32767
 _INT16: Final = Struct(">h")
 _INT32: Final = Struct(">i")
 _INT64: Final = Struct(">q")
@@ -63,6 +64,8 @@ class Reader:
         """Read a string or None."""
         if self.flexible:
             text, self.position = read_compact_string(self.raw, self.position)
+            if text is not None and len(text.encode()) > _LONGEST:
+                raise RecordsError("a string is too long for an answer")
             return text
         length = self.int16()
         if length < 0:

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tautolog.core.backlog import RETRY_MS, Attempt, Backlog
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.answers import in_version, join_refused, joined, sync_refused, synchronized
@@ -27,6 +28,7 @@ from tautolog.core.messages.sync_group import SyncGroupResponse
 from tautolog.core.protections import Protection
 from tautolog.core.runtime import Runtime
 from tautolog.core.situations import Situation
+from tautolog.core.slices import RECORD
 from tautolog.core.timers import Action, Timer
 
 NEW_MEMBER_WAIT_MS: Final = 300_000
@@ -40,6 +42,7 @@ class Rebalances:
         self._runtime = runtime
         self._config = config
         self._journal = journal
+        self._emptied = Backlog(runtime, "the record of an empty group", self._store_again, journal.reload)
 
     # -- gathering members
 
@@ -87,12 +90,13 @@ class Rebalances:
                 self._runtime.reached.add(Situation.ABSENT_MEMBER)
                 self.remove(group, member)
         if not group.elect_joined_leader() and group.members:
-            self._set_join_timer(group, group.rebalance_timeout_ms())
+            # without a pause, a timeout of 0 would repeat this forever in one step
+            self._set_join_timer(group, max(group.rebalance_timeout_ms(), RETRY_MS))
             return
         group.next_generation(self._runtime.now.wall_ms)
         if group.state is GroupState.EMPTY:
-            # If this write fails, a restart loads the old members again, until their sessions end.
-            self._journal.write(group.group_id, [(group_key(group.group_id), group_value(group))])
+            if self._store(group):  # else the next load would bring the old members back
+                self._emptied.add_later(group)
             return
         for member in group.members.values():
             self.answer_join(member, joined(group, member))
@@ -101,6 +105,13 @@ class Rebalances:
             group.pending_syncs[member.member_id] = None
         generation = group.generation
         group.sync_timer = self._after(group.rebalance_timeout_ms(), lambda: self._sync_overdue(group, generation))
+
+    def _store(self, group: ClassicGroup) -> ErrorCode:
+        return self._journal.write(group.group_id, [(group_key(group.group_id), group_value(group))])
+
+    def _store_again(self, group: ClassicGroup) -> Attempt:
+        yield 10 * RECORD
+        return self._store(group) if group.state is GroupState.EMPTY else ErrorCode.NONE
 
     def _gather(self, group: ClassicGroup, delay_ms: int, remaining_ms: int) -> None:
         """Wait for the first members of a group. If more have joined after the delay, wait again while there is time left."""

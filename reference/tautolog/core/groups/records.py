@@ -21,6 +21,7 @@ from tautolog.core.groups.reader import Reader
 from tautolog.core.groups.share_records import read_share_key
 from tautolog.core.groups.streams_records import read_streams_key
 from tautolog.core.messages._base import ZERO_UUID, Buffer
+from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.varint import write_compact_string
 
 MAX_STRING: Final = 32767
@@ -163,7 +164,10 @@ def read_group(group_id: str, raw: Buffer) -> ClassicGroup:
     leader_id = reader.nullable()
     since_ms = reader.int64() if version >= 2 else -1
     for _ in range(reader.count()):
-        group.add(_read_member(reader, version, group.protocol_name), protocol_type)
+        member = _read_member(reader, version, group.protocol_name)
+        if member.member_id in group.members or member.instance_id in group.static:
+            raise RecordsError("two members have the same id")
+        group.add(member, protocol_type)
     reader.tagged()
     group.protocol_type = protocol_type or None
     if group.members:

@@ -88,11 +88,9 @@ class StreamsGroup(ExclusiveGroup):
         else:
             super().learn(key, raw)
 
-    def loaded(self) -> None:
-        """See `EpochGroup.loaded`. If the topology was damaged, the members must join again and send it."""
-        for member_id in list(self.members) if self.topology is NO_TOPOLOGY else ():
-            self.remove(member_id)
-        super().loaded()
+    def _is_whole(self, member_id: str) -> bool:
+        """If the topology was damaged, the members must join again and send it."""
+        return self.topology is not NO_TOPOLOGY and super()._is_whole(member_id)
 
     def remove(self, member_id: str) -> None:
         """See `EpochGroup.remove`."""

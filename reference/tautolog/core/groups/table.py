@@ -7,9 +7,10 @@ from tautolog.core.groups.consumer_group import ConsumerGroup
 from tautolog.core.groups.group import Group
 from tautolog.core.groups.share_group import ShareGroup
 from tautolog.core.groups.streams_group import StreamsGroup
+from tautolog.core.partitioned import Partitioned
 
 
-class Groups(dict[str, Group]):
+class Groups(Partitioned[str, Group]):
     """All groups that this broker coordinates."""
 
     def classic(self, group_id: str) -> ClassicGroup | None:

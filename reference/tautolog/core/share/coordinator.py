@@ -8,17 +8,20 @@ from __future__ import annotations
 
 from typing import Final
 
+from tautolog.core.backlog import Attempt, Backlog
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
 from tautolog.core.journal import Journal, Replay, partition_of
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.replicas import Replicas
+from tautolog.core.partitioned import Partitioned, unlink
 from tautolog.core.protections import Protection
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.runtime import Runtime
 from tautolog.core.share.batches import FINISHED, NO_OFFSET, RecordState, Stored, name_of, overlay
 from tautolog.core.share.records import Key, decode_key, decode_state, encode_key, encode_state
+from tautolog.core.slices import RECORD, Work
 
 UNKNOWN_EPOCH = -1
 """A request with this epoch is not compared with the stored one."""
@@ -33,30 +36,63 @@ class ShareCoordinator:
     def __init__(self, runtime: Runtime, metadata: Metadata, config: BrokerConfig, replicas: Replicas) -> None:
         self._runtime = runtime
         self._metadata = metadata
-        self._states: dict[Key, Stored] = {}
         self.journal = Journal(
             runtime, metadata, config, replicas, topic=SHARE_STATE_TOPIC, load=self._load, unload=self._unload
         )
+        self._states: Partitioned[Key, Stored] = Partitioned(self.journal.partitions, lambda key: name_of(*key))
+        self._of_topic: dict[bytes, dict[Key, None]] = {}
+        self._orphans = Backlog(runtime, "the removal of share states", self._remove_orphan, self.reload)
 
     def changed(self, changes: Changes) -> None:
         """Called after each change of the metadata. Remove the states of deleted topics."""
         self.journal.changed(changes)
-        deleted = {topic.topic_id for topic in changes.deleted}
-        for key in [key for key in self._states if key.topic_id in deleted] if deleted else []:
-            self._write(key, None)
+        for topic in changes.deleted:
+            self._orphans.add(self._of_topic.get(topic.topic_id, ()))
 
-    def _load(self, index: int, replay: Replay) -> None:
+    def reload(self) -> None:
+        """Load all states from the log again, because an exception may have left them half changed."""
+        self.journal.reload()
+
+    def _remove_orphan(self, key: Key) -> Attempt:
+        yield 10 * RECORD
+        return self._write(key, None) if key in self._states else ErrorCode.NONE
+
+    def _load(self, index: int, replay: Replay) -> Work:
         for raw, value in replay.latest.items():
+            yield 3 * RECORD + len(value) // 4
+            what = f"the record at offset {replay.offsets[raw]}"
             try:
-                self._states[decode_key(raw)] = decode_state(value)
+                key = decode_key(raw)
+                what = f"the state of the share-partition {name_of(*key)[-200:]!r}"
+                state = decode_state(value)
             except RecordsError as error:
-                self._runtime.report("error", f"a record in {SHARE_STATE_TOPIC}-{index} is passed over: {error}")
+                replay.skip(what, error)
+                continue
+            name = name_of(*key)
+            # After partitions were added to this topic, a state can be in another one than its later changes.
+            misplaced = partition_of(name, self.journal.partitions()) != index
+            if not _possible(state):
+                replay.skip(what, "it has impossible offsets, states or delivery counts")
+            elif misplaced and (key in self._states or self.journal.check(name) is ErrorCode.NOT_COORDINATOR):
+                replay.skip(what, "it belongs to another partition")
+            else:
+                self._remember(key, state._replace(batches=overlay((), state.batches, state.start_offset)))
+                if key.topic_id not in self._metadata.image.by_id:
+                    self._orphans.add_later(key)
 
-    def _unload(self, index: int | None) -> None:
-        count = self.journal.partitions()
-        for key in list(self._states):
-            if index is None or partition_of(name_of(*key), count) == index:
-                del self._states[key]
+    def _unload(self, index: int | None) -> Work:
+        for key in self._states.keys_in(index):
+            if key in self._states:
+                self._remember(key, None)
+            yield RECORD
+
+    def _remember(self, key: Key, state: Stored | None) -> None:
+        if state is not None:
+            self._states[key] = state
+            self._of_topic.setdefault(key.topic_id, {})[key] = None
+            return
+        del self._states[key]
+        unlink(self._of_topic, key.topic_id, key)
 
     # -- requests
 
@@ -131,10 +167,8 @@ class ShareCoordinator:
         """Write a state to the log, and then use it."""
         value = None if state is None else encode_state(state, self._runtime.now.wall_ms)
         error = self.journal.write(name_of(*key), [(encode_key(key), value)])
-        if not error and state is None:
-            del self._states[key]
-        elif not error and state is not None:
-            self._states[key] = state
+        if not error:
+            self._remember(key, state)
         return error
 
 

@@ -84,6 +84,14 @@ class ShareFetches:
             for session in self._sessions.end_all():  # first all of them: no waiting fetch may get released records
                 self._end(session)
 
+    def reload(self) -> None:
+        """End all sessions and forget all records in flight, because an exception may have left them half changed.
+
+        The members start new sessions, and the leader reads the states from the share coordinators again.
+        """
+        self._sessions.end_all()
+        self.leader.forget_all()
+
     def _end(self, session: ShareSession) -> None:
         self._sessions.end(session)
         last = not self._sessions.has_group(session.group_id)

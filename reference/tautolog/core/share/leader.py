@@ -220,6 +220,14 @@ class ShareLeader:
                 del self._groups[shared.key.group_id]
                 self._unused.discard(shared.key.group_id)
 
+    def forget_all(self) -> None:
+        """Forget all share-partitions, and wake the fetches that wait for them."""
+        known = [shared for group in self._groups.values() for shared in group.values()]
+        for shared in known:
+            self._forget(shared)
+        for shared in known:
+            shared.wake()
+
     # -- changes
 
     def acknowledge(self, key: Key, member_id: str, batches: Sequence[Acknowledged], then: Then) -> None:

@@ -11,6 +11,7 @@ from typing import Final
 import attrs
 
 from tautolog.core.errors import ErrorCode
+from tautolog.core.partitioned import unlink
 
 INITIAL_EPOCH: Final = 0
 FINAL_EPOCH: Final = -1
@@ -34,15 +35,19 @@ class ShareSessions:
 
     def __init__(self) -> None:
         self._sessions: dict[tuple[str, str], ShareSession] = {}
+        self._of_connection: dict[int, dict[ShareSession, None]] = {}
+        self._of_group: dict[str, dict[ShareSession, None]] = {}
 
     def start(self, group_id: str, member_id: str, connection: int, most: int) -> ShareSession | ErrorCode:
         """Start a session. It replaces the last one of this member. There are at most `most` sessions."""
-        before = self._sessions.pop((group_id, member_id), None)
+        before = self._sessions.get((group_id, member_id))
         if before is None and len(self._sessions) >= most:
             return ErrorCode.SHARE_SESSION_LIMIT_REACHED
         if before is not None:
-            before.ended = True
+            self.end(before)
         session = self._sessions[group_id, member_id] = ShareSession(group_id, member_id, connection)
+        self._of_connection.setdefault(connection, {})[session] = None
+        self._of_group.setdefault(group_id, {})[session] = None
         return session
 
     def find(self, group_id: str, member_id: str, epoch: int) -> ShareSession | ErrorCode:
@@ -61,6 +66,8 @@ class ShareSessions:
         session.ended = True
         if self._sessions.get((session.group_id, session.member_id)) is session:
             del self._sessions[session.group_id, session.member_id]
+            unlink(self._of_connection, session.connection, session)
+            unlink(self._of_group, session.group_id, session)
 
     def end_all(self) -> list[ShareSession]:
         """Remove all sessions, and return them."""
@@ -71,8 +78,8 @@ class ShareSessions:
 
     def of_connection(self, connection: int) -> list[ShareSession]:
         """Return the sessions that were started on a connection."""
-        return [session for session in self._sessions.values() if session.connection == connection]
+        return list(self._of_connection.get(connection, ()))
 
     def has_group(self, group_id: str) -> bool:
         """Whether a group has a session."""
-        return any(session.group_id == group_id for session in self._sessions.values())
+        return group_id in self._of_group

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 import attrs
 
+from tautolog.core.backlog import RETRY_MS
 from tautolog.core.channel import BrokerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
@@ -24,10 +25,12 @@ from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import Durable
 from tautolog.core.partition.replicas import Replicas
+from tautolog.core.partitioned import Partitioned
 from tautolog.core.producer_ids import ProducerIds
 from tautolog.core.protections import Protection
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.runtime import Runtime
+from tautolog.core.slices import ENTRY, RECORD, Job, Work
 from tautolog.core.timers import Timer
 from tautolog.core.transactions.markers import Markers
 from tautolog.core.transactions.records import read_key, read_transaction, transaction_key, transaction_value
@@ -42,8 +45,8 @@ from tautolog.core.transactions.transaction import (
     Transaction,
 )
 
-RETRY_MS: Final = 1000
-"""The pause before a write to the log is repeated."""
+_WRITE: Final = 10 * RECORD
+"""The cost of one write, or of one request for markers."""
 
 
 class Identity(NamedTuple):
@@ -75,10 +78,11 @@ class TransactionCoordinator:
         self._markers = Markers(runtime, metadata, channel)
         self._timeouts: dict[str, Timer] = {}
         self._started = False
-        self.transactions: dict[str, Transaction] = {}
+        self._expiry: Job | None = None
         self.journal = Journal(
             runtime, metadata, config, replicas, topic=TRANSACTIONS_TOPIC, load=self._load, unload=self._unload
         )
+        self.transactions: Partitioned[str, Transaction] = Partitioned(self.journal.partitions)
 
     # loading
 
@@ -89,26 +93,37 @@ class TransactionCoordinator:
             self._expire_later()
         self.journal.changed(changes)
 
-    def _unload(self, index: int | None) -> None:
-        count = self.journal.partitions()
-        for name in list(self.transactions):
-            if index is None or partition_of(name, count) == index:
-                self._remember(name, None)
+    def reload(self) -> None:
+        """Load all transactions from the log again, because an exception may have left them half changed."""
+        self.journal.reload()
 
-    def _load(self, index: int, replay: Replay) -> None:
+    def _unload(self, index: int | None) -> Work:
+        for name in self.transactions.keys_in(index):
+            if name in self.transactions:
+                self._remember(name, None)
+            yield RECORD
+
+    def _load(self, index: int, replay: Replay) -> Work:
         """Coordinate the transactions of a partition: continue those whose end is decided, and watch the open ones."""
         count = self.journal.partitions()
         for key, value in replay.latest.items():
+            yield 2 * RECORD + len(value) // 4
+            what = f"the record at offset {replay.offsets[key]}"
             try:
                 name = read_key(key)
+                what = f"the state of the transactional id {name[:200]!r}"
                 transaction = read_transaction(name, value)
             except RecordsError as error:
-                self._runtime.report("error", f"a record in {TRANSACTIONS_TOPIC}-{index} is passed over: {error}")
+                replay.skip(what, error)
                 continue
-            if partition_of(name, count) == index:
-                self._remember(name, transaction)
-                if transaction.state in DECIDED:
-                    self._write_markers(transaction)
+            if partition_of(name, count) != index:
+                replay.skip(what, "it belongs to another partition")
+                continue
+            self._remember(name, transaction)
+            if transaction.state in DECIDED:
+                self._write_markers(transaction)
+            if transaction.state in (State.ONGOING, *DECIDED):
+                yield _WRITE  # so that not all of them end in the same later step
 
     def _remember(self, name: str, transaction: Transaction | None) -> None:
         """Replace the state of a transactional id. None removes it."""
@@ -213,7 +228,7 @@ class TransactionCoordinator:
         """Add partitions to a transaction, or begin one with them (`add_partition` in the model). Call `check` first."""
         ongoing = transaction.state is State.ONGOING
         known = transaction.partitions if ongoing else ()
-        added = tuple(place for place in places if place not in known)
+        added = tuple(place for place in dict.fromkeys(places) if place not in transaction.open_in)
         if not added and ongoing:
             return ErrorCode.NONE
         now_ms = self._runtime.now.wall_ms
@@ -327,7 +342,7 @@ class TransactionCoordinator:
         )
 
         def committed(error: ErrorCode) -> None:
-            if not error:  # else another broker continues
+            if not error:  # else the partition has a new leader or was opened again, and its load continues
                 self._runtime.when_durable(write, Durable.DATA, forced=False)
 
         self.journal.when_committed(name, committed)
@@ -346,17 +361,25 @@ class TransactionCoordinator:
         self._runtime.after(interval_ms, self._expire)
 
     def _expire(self) -> None:
-        """Remove transactional ids that were not used for `transactional.id.expiration.ms`."""
-        oldest_ms = self._runtime.now.wall_ms - self._config.get_int("transactional.id.expiration.ms")
-        for name, transaction in list(self.transactions.items()):
-            idle = transaction.state is not State.ONGOING and transaction.state not in DECIDED
-            if (
-                idle
-                and transaction.updated_ms <= oldest_ms
-                and not self.journal.write(name, [(transaction_key(name), None)])
-            ):
-                self._remember(name, None)
         self._expire_later()
+        if self._expiry is None or not self._expiry.running:
+            self._expiry = self._runtime.slices.start("the expiry of transactional ids", self._expiring(), self.reload)
+
+    def _expiring(self) -> Work:
+        """Remove transactional ids that were not used for `transactional.id.expiration.ms`. After a failure, the next round does."""
+        oldest_ms = self._runtime.now.wall_ms - self._config.get_int("transactional.id.expiration.ms")
+        for name in list(self.transactions):
+            yield ENTRY
+            transaction = self.transactions.get(name)
+            if (
+                transaction is None
+                or transaction.updated_ms > oldest_ms
+                or transaction.state in (State.ONGOING, *DECIDED)
+            ):
+                continue
+            if not self.journal.write(name, [(transaction_key(name), None)]):
+                self._remember(name, None)
+            yield _WRITE
 
 
 def _is_current(transaction: Transaction, producer_id: int, epoch: int) -> bool:

@@ -32,6 +32,9 @@ CHANNEL: Final = "markers"
 TIMEOUT_MS: Final = 5000
 RETRY_MS: Final = 20, 1000
 """The first and the longest pause. Each is twice as long as the one before."""
+QUIET_ROUNDS: Final = 15
+"""After so many attempts, which take about 10 s, the broker warns: consumers with `read_committed` wait for the marker."""
+
 VERSIONS: Final = 1, 2
 """Without and with an epoch for each transaction."""
 
@@ -47,6 +50,7 @@ class _Ending:
     left: dict[Place, None]
     answers: int = 0
     pause_ms: int = RETRY_MS[0]
+    rounds: int = 0
 
 
 class Markers:
@@ -116,7 +120,16 @@ class Markers:
         if ending.answers == 0:
             again = partial(self._send, ending)
             if ending.left:
+                ending.rounds += 1
+                if ending.rounds == QUIET_ROUNDS:
+                    self._warn(ending)
                 self._runtime.after(ending.pause_ms, again)
                 ending.pause_ms = min(2 * ending.pause_ms, RETRY_MS[1])
             else:
                 again()
+
+    def _warn(self, ending: _Ending) -> None:
+        topic, index = next(iter(ending.left))
+        name = ending.transaction.transactional_id
+        text = f"transaction {name[:200]!r} cannot end: {len(ending.left)} partitions have no marker yet, first {topic}-{index}"
+        self._runtime.report("warning", text)

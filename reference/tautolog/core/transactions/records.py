@@ -11,6 +11,7 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from tautolog.core.messages._base import Buffer
+from tautolog.core.metadata.names import MAX_LENGTH
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.fields import INT8, INT16, INT32, INT32S, INT64, STRING, Layout, array
 from tautolog.core.transactions.transaction import State, Transaction
@@ -23,7 +24,7 @@ _NEW_EPOCHS: Final = 2
 
 class _Topic(NamedTuple):
     topic: str
-    partition_ids: list[int]
+    partition_ids: list[int] | None
 
 
 class _Value(NamedTuple):
@@ -100,6 +101,11 @@ def read_transaction(transactional_id: str, raw: Buffer) -> Transaction:
     value = _LAYOUT.decode(raw[len(_VERSION) :])
     if value.transaction_status not in list(State):
         raise RecordsError(f"a transaction has the unknown state {value.transaction_status}")
+    if value.producer_id < 0 or value.producer_epoch < 0:
+        raise RecordsError(f"a producer with the id {value.producer_id} and the epoch {value.producer_epoch}")
+    topics = value.transaction_partitions or []
+    if any(indexes is None or len(topic) > MAX_LENGTH for topic, indexes in topics):
+        raise RecordsError("a topic of a transaction has an impossible name or no list of partitions")
     return Transaction(
         transactional_id,
         value.producer_id,
@@ -107,7 +113,7 @@ def read_transaction(transactional_id: str, raw: Buffer) -> Transaction:
         value.transaction_timeout_ms,
         value.transaction_last_update_timestamp_ms,
         State(value.transaction_status),
-        tuple((topic, index) for topic, indexes in value.transaction_partitions or [] for index in indexes),
+        tuple((topic, index) for topic, indexes in topics for index in indexes or ()),
         value.transaction_start_timestamp_ms,
         new_epochs=value.client_transaction_version >= _NEW_EPOCHS,
         previous_producer_id=value.previous_producer_id,

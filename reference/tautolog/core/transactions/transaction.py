@@ -11,6 +11,7 @@ COMPLETE_ABORT    the same after an abort
 from __future__ import annotations
 
 from enum import IntEnum
+from functools import cached_property
 from typing import Final, TypeAlias
 
 import attrs
@@ -71,9 +72,14 @@ class Transaction:
         """Whether the producer needs a new id, because it has used all epochs of this one."""
         return self.epoch >= LAST_EPOCH
 
+    @cached_property
+    def open_in(self) -> frozenset[Place]:
+        """The partitions of the ongoing transaction."""
+        return frozenset(self.partitions if self.state is State.ONGOING else ())
+
     def raised(self) -> Transaction:
-        """Return the state with the next epoch."""
-        return attrs.evolve(self, epoch=self.epoch + 1, last_epoch=self.epoch)
+        """Return the state with the next epoch. The largest one stays, because only a forged record has it in an open transaction."""
+        return attrs.evolve(self, epoch=min(self.epoch, LAST_EPOCH) + 1, last_epoch=self.epoch)
 
     def with_id(self, producer_id: int) -> Transaction:
         """Return the state with a new producer id."""
