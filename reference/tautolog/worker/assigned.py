@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from aiokafka import TopicPartition
 
@@ -212,14 +212,6 @@ class Assigned:
         taken = [(offset, record) for offset in offsets for record in self.records.pop(offset)]
         self.outbox_bytes -= sum(record.size for _, record in taken)
         return taken
-
-    def accept(self, records: Sequence[Any]) -> list[Job]:
-        """Create jobs for fetched records. Return the jobs that may run now."""
-        log = str(self.log)
-        messages = [
-            Message(r.topic, r.partition, r.offset, r.key, r.value, r.headers, r.timestamp, log) for r in records
-        ]
-        return self.accept_messages(messages)
 
     def accept_unreadable(self, message: Message, reason: str) -> list[Job]:
         """Make a dead letter of a record batch that cannot be decoded. `message` stands for it."""

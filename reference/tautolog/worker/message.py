@@ -71,7 +71,7 @@ class Outbox(Revocable):
             raise TypeError("a header of a record is a name and bytes")
         if partition is not None and (type(partition) is not int or partition < 0):
             raise ValueError(f"partition={partition!r}: give a number from 0")
-        pairs = [(writable(name), content if content is None else bytes(content)) for name, content in pairs]
+        pairs = [(writable(name), content) for name, content in pairs]
         self.records.append(Record(topic, {"value": value, "key": key, "headers": pairs, "partition": partition}))
 
 

@@ -108,7 +108,7 @@ class Worker:
             longest_delay: The maximum delay before a retry, in seconds.
 
         """
-        if not isinstance(topic, str) or not topic:
+        if type(topic) is not str or not topic:
             raise UsageError('a handler needs the name of one topic: write @worker.on("TOPIC")')
         self._check_free(topic)
         if not retries >= 0 or (batch is not None and (type(batch) is not int or batch < 1)):

@@ -34,7 +34,7 @@ class Queue:
     open: bool = True
 
 
-class Commands(Pipeline, Revocable):
+class Commands(Pipeline, Revocable):  # type: ignore[misc]  # the base classes of redis-py disagree
     """The `transaction` of one message. All messages of a batch add their commands to the same queue."""
 
     def __init__(self, client: Redis, queue: Queue, message: int = 0) -> None:
@@ -52,7 +52,7 @@ class Commands(Pipeline, Revocable):
         """Refuse all further commands."""
         self._queue.open = False
 
-    def execute_command(self, *args: Any, **_: Any) -> Commands:
+    def execute_command(self, *args: Any, **_: Any) -> Any:
         """Queue a command."""
         if not self._queue.open:
             raise StoreError(REVOKED)

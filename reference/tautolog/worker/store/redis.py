@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
+import re
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping
+from contextlib import asynccontextmanager, suppress
 from itertools import chain
 from pathlib import Path
 from typing import Any
@@ -47,6 +48,9 @@ SAVE, SEEN, LEASE, RELEASE = (
 )
 CONNECTIONS = 10_000
 """The maximum number of connections. Each open transaction needs its own connection."""
+DEMOTED = re.compile(r"read only replica|Link with MASTER is down")
+PASSING = re.compile(r"\b(BUSY|LOADING|MISCONF|NOREPLICAS|OOM) |No matching script")
+"""Errors that end without the worker. The text decides, because redis-py has classes for only some, and none inside a script."""
 RETRY_SECONDS = 0.5
 """The delay between attempts to find the result of a transaction after its connection broke."""
 
@@ -70,7 +74,7 @@ class RedisStore(Store):
 
     async def open(self) -> None:
         """Connect. Raises `StoreError` if this Redis may evict keys."""
-        with self._failures():
+        async with self._failures():
             memory = await self._redis.info("memory")
         policy = memory.get("maxmemory_policy", "noeviction")
         if policy != "noeviction":
@@ -86,16 +90,15 @@ class RedisStore(Store):
 
     async def load(self, partitions: Collection[Partition]) -> dict[Partition, Known]:
         """Read one hash for each partition."""
-        with self._failures():
-            async with self._redis.pipeline(transaction=False) as pipe:
-                for partition in partitions:
-                    pipe.hmget(self._key("partition", partition), ["finished", "attempts", "dead", "notes", "open"])
-                rows = await pipe.execute()
+        async with self._failures(), self._redis.pipeline(transaction=False) as pipe:
+            for partition in partitions:
+                pipe.hmget(self._key("partition", partition), ["finished", "attempts", "dead", "notes", "open"])
+            rows = await pipe.execute()
         return {partition: _known(*row) for partition, row in zip(partitions, rows, strict=True)}
 
     async def forget(self, partition: Partition) -> None:
         """Delete the hash of the partition."""
-        with self._failures():
+        async with self._failures():
             await self._redis.delete(self._key("partition", partition))
 
     async def seen(self, ids: Collection[str]) -> set[str]:
@@ -121,7 +124,7 @@ class RedisStore(Store):
         ticket = self._key("transaction", uuid4().hex)
         pipe, queue = self._redis.pipeline(), Queue()
         try:
-            with self._failures():
+            async with self._failures():
                 await pipe.watch(ticket, *(self._key("holder", name) for name in held))
             await self._check(held)
             yield Commands(self._redis, queue)
@@ -132,7 +135,7 @@ class RedisStore(Store):
                 pipe.execute_command(*command.arguments)
             pipe.eval(SAVE, 1, self._prefix, *_arguments(progress, {}))
             try:
-                with self._failures():
+                async with self._failures():
                     answers = await pipe.execute(raise_on_error=False)
             except (StoreUnavailable, exceptions.WatchError):
                 await self._find_out(ticket, progress, held)
@@ -159,7 +162,7 @@ class RedisStore(Store):
         """
         while True:
             try:
-                with self._failures():
+                async with self._failures():
                     await self._redis.set(ticket, "void", ex=3600)
                 known = await self.load(progress.finished)
                 break
@@ -184,15 +187,14 @@ class RedisStore(Store):
 
     async def report(self, status: WorkerStatus, seconds: float = 10.0) -> None:
         """Write the report to a key that expires, and add the worker's name to a set."""
-        with self._failures():
-            async with self._redis.pipeline() as pipe:
-                pipe.sadd(self._key("workers"), status.worker)
-                pipe.set(self._key("worker", status.worker), json.dumps(asdict(status)), px=int(seconds * 1000))
-                await pipe.execute()
+        async with self._failures(), self._redis.pipeline() as pipe:
+            pipe.sadd(self._key("workers"), status.worker)
+            pipe.set(self._key("worker", status.worker), json.dumps(asdict(status)), px=int(seconds * 1000))
+            await pipe.execute()
 
     async def workers(self) -> list[WorkerStatus]:
         """Return the reports that have not expired, and remove the names of the other workers from the set."""
-        with self._failures():
+        async with self._failures():
             names = sorted(await self._redis.smembers(self._key("workers")))
             texts = await self._redis.mget(self._key("worker", name) for name in names) if names else []
             silent = [name for name, text in zip(names, texts, strict=True) if text is None]
@@ -204,20 +206,20 @@ class RedisStore(Store):
         return self._prefix + ":".join(map(str, parts))
 
     async def _run(self, script: AsyncScript, *arguments: Any) -> Any:
-        with self._failures():
+        async with self._failures():
             return await script(keys=[self._prefix], args=arguments)
 
     async def _check(self, held: Mapping[str, int]) -> None:
         if not held:
             return
-        with self._failures():
+        async with self._failures():
             holders = await self._redis.mget(self._key("holder", name) for name in held)
         for (name, token), holder in zip(held.items(), holders, strict=True):
             if not str(holder).startswith(f"{token} "):
                 raise LeaseLost(f"the lease on {name} is held by another worker")
 
-    @contextmanager
-    def _failures(self) -> Iterator[None]:
+    @asynccontextmanager
+    async def _failures(self) -> AsyncIterator[None]:
         """Convert errors of the client: `StoreUnavailable` if a retry can help, else `StoreError`."""
         try:
             yield
@@ -226,12 +228,16 @@ class RedisStore(Store):
         except (
             exceptions.ConnectionError,
             exceptions.TimeoutError,
-            exceptions.ReadOnlyError,
-            exceptions.OutOfMemoryError,
             OSError,
         ) as error:
             raise StoreUnavailable(f"{self._name} cannot be used now: {error}") from error
         except exceptions.ResponseError as error:
+            demoted = DEMOTED.search(str(error))
+            if demoted:  # after a failover, only a new connection reaches the new primary
+                with suppress(exceptions.RedisError, OSError):
+                    await self._redis.connection_pool.disconnect(inuse_connections=False)
+            if demoted or isinstance(error, exceptions.OutOfMemoryError) or PASSING.search(str(error)):
+                raise StoreUnavailable(f"{self._name} cannot be used now: {error}") from error
             raise StoreError(f"{self._name} refused a command: {error}") from error
 
 
