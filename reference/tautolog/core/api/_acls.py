@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from tautolog.core.controller.creation import Refusal
 from tautolog.core.errors import ErrorCode
@@ -18,6 +18,11 @@ from tautolog.core.metadata.acls import (
     ResourceType,
 )
 from tautolog.core.services import Services
+
+_RESOURCE_TYPES: Final = frozenset({ANY, *ResourceType})
+_PATTERN_TYPES: Final = frozenset({ANY, MATCH, *PatternType})
+_OPERATIONS: Final = frozenset({ANY, *Operation})
+_PERMISSIONS: Final = frozenset({ANY, *Permission})
 
 
 def disabled(broker: Services) -> Refusal | None:
@@ -35,10 +40,10 @@ def fields_of(message: Message) -> list[Any]:
 def unknown(fields: Acl | Filter) -> Refusal | None:
     """Return the error for a number that the protocol does not have."""
     if (
-        fields.resource_type in {ANY, *ResourceType}
-        and fields.pattern_type in {ANY, MATCH, *PatternType}
-        and fields.operation in {ANY, *Operation}
-        and fields.permission_type in {ANY, *Permission}
+        fields.resource_type in _RESOURCE_TYPES
+        and fields.pattern_type in _PATTERN_TYPES
+        and fields.operation in _OPERATIONS
+        and fields.permission_type in _PERMISSIONS
     ):
         return None
     return Refusal(ErrorCode.INVALID_REQUEST, "The resource type, pattern type, operation or permission is unknown.")

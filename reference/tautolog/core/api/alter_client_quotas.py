@@ -1,13 +1,14 @@
 """AlterClientQuotas, versions 0-1: set or remove quotas of users, client ids and addresses (KIP-546).
 
-The quota `controller_mutation_rate` is not supported, and is refused with INVALID_REQUEST.
+The quota `controller_mutation_rate` is not supported, and is refused with INVALID_REQUEST. The valid changes of a request are made
+together. More than 10,000 entities or changes are refused with POLICY_VIOLATION.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 
-from tautolog.core.controller.creation import Refusal
+from tautolog.core.controller.creation import MAX_RECORDS, TOO_MANY_RECORDS, Refusal
 from tautolog.core.controller.quota_changes import quota_records
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.alter_client_quotas import (
@@ -16,7 +17,8 @@ from tautolog.core.messages.alter_client_quotas import (
     AlterClientQuotasResponseEntityData,
     AlterClientQuotasResponseEntryData,
 )
-from tautolog.core.metadata.records import QuotaPart
+from tautolog.core.metadata.image import Entity
+from tautolog.core.metadata.records import MetadataRecord, QuotaPart
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
@@ -35,13 +37,18 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         for entry in body.entries
     ]
     counts = Counter(entities)
-    results: dict[object, AlterClientQuotasResponseEntryData] = {}
-    for entity, entry in zip(entities, body.entries, strict=True):
-        records = quota_records(entity, entry.ops) if counts[entity] == 1 else TWICE
-        refusal = records if isinstance(records, Refusal) else None
-        if not isinstance(records, Refusal) and not body.validate_only:
-            refusal = broker.controller.write(records)
-        error, text = refusal or (ErrorCode.NONE, None)
+    if len(entities) > MAX_RECORDS or sum(len(entry.ops) for entry in body.entries) > MAX_RECORDS:
+        outcomes: dict[Entity, list[MetadataRecord] | Refusal] = dict.fromkeys(entities, TOO_MANY_RECORDS)
+    else:
+        pairs = zip(entities, body.entries, strict=True)
+        outcomes = {
+            entity: quota_records(entity, entry.ops) if counts[entity] == 1 else TWICE for entity, entry in pairs
+        }
+    records = [record for outcome in outcomes.values() if not isinstance(outcome, Refusal) for record in outcome]
+    failure = None if body.validate_only else broker.controller.write(records)
+    results = []
+    for entity, outcome in outcomes.items():
+        error, text = outcome if isinstance(outcome, Refusal) else failure or (ErrorCode.NONE, None)
         parts = [AlterClientQuotasResponseEntityData(*part) for part in entity]
-        results[entity] = AlterClientQuotasResponseEntryData(error, text, parts)
-    broker.controller.answer(request.token, AlterClientQuotasResponse(0, list(results.values())))
+        results.append(AlterClientQuotasResponseEntryData(error, text, parts))
+    broker.controller.answer(request.token, AlterClientQuotasResponse(0, results))

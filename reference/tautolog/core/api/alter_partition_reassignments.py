@@ -1,16 +1,20 @@
-"""AlterPartitionReassignments, versions 0-1: move partitions to other brokers, or cancel a move (KIP-455)."""
+"""AlterPartitionReassignments, versions 0-1: move partitions to other brokers, or cancel a move (KIP-455).
+
+If a request names a partition twice, the last entry counts. More than 10,000 entries are refused with POLICY_VIOLATION.
+"""
 
 from __future__ import annotations
 
-from tautolog.core.controller.creation import Refusal
+from tautolog.core.controller.creation import MAX_RECORDS, TOO_MANY_RECORDS, Refusal
+from tautolog.core.controller.partitions import Place
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
-    ReassignablePartition,
     ReassignablePartitionResponse,
     ReassignableTopicResponse,
 )
+from tautolog.core.metadata.names import MAX_LENGTH
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
@@ -23,20 +27,29 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
     body = request.body
     assert isinstance(body, AlterPartitionReassignmentsRequest)
     resize = body.allow_replication_factor_change
+    if sum(len(topic.partitions) for topic in body.topics) > MAX_RECORDS:
+        broker.controller.answer(request.token, AlterPartitionReassignmentsResponse(0, resize, *TOO_MANY_RECORDS))
+        return
+    found = [
+        [(_place(broker, topic.name, one.partition_index), one) for one in topic.partitions] for topic in body.topics
+    ]
+    targets = {place: one.replicas for own in found for place, one in own if not isinstance(place, Refusal)}
+    outcomes = broker.partitions.reassign(targets, resize=resize)
     responses = []
-    for topic in body.topics:
+    for topic, own in zip(body.topics, found, strict=True):
         answers = []
-        for partition in topic.partitions:
-            error, text = _reassign(broker, topic.name, partition, resize=resize) or Refusal(ErrorCode.NONE)
-            answers.append(ReassignablePartitionResponse(partition.partition_index, error, text))
+        for place, one in own:
+            error, text = place if isinstance(place, Refusal) else outcomes[place] or (ErrorCode.NONE, None)
+            answers.append(ReassignablePartitionResponse(one.partition_index, error, text))
         responses.append(ReassignableTopicResponse(topic.name, answers))
     answer = AlterPartitionReassignmentsResponse(0, resize, error_message=None, responses=responses)
     broker.controller.answer(request.token, answer)
 
 
-def _reassign(broker: Services, name: str, wanted: ReassignablePartition, *, resize: bool) -> Refusal | None:
+def _place(broker: Services, name: str, index: int) -> Place | Refusal:
+    """The messages shorten the name, because the answer has one for each partition."""
     topic = broker.controller.image.topics.get(name)
-    if topic is None or not 0 <= wanted.partition_index < len(topic.partitions):
-        missing = f"a topic named {name}" if topic is None else f"partition {wanted.partition_index} of {name}"
+    if topic is None or not 0 <= index < len(topic.partitions):
+        missing = f"a topic named {name[:MAX_LENGTH]}" if topic is None else f"partition {index} of {name}"
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Unable to find {missing}.")
-    return broker.partitions.reassign(topic, wanted.partition_index, wanted.replicas, resize=resize)
+    return topic, index

@@ -1,11 +1,11 @@
 """AlterUserScramCredentials, version 0: set or delete the SCRAM credentials of users (KIP-554).
 
-The first user is refused with POLICY_VIOLATION if no client could connect afterwards.
+The first user is refused with POLICY_VIOLATION if no client could connect afterwards. So are more than 10,000 users in a request.
 """
 
 from __future__ import annotations
 
-from tautolog.core.controller.creation import Refusal
+from tautolog.core.controller.creation import MAX_RECORDS, TOO_MANY_RECORDS, Refusal
 from tautolog.core.controller.user_changes import Change, user_record
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.alter_user_scram_credentials import (
@@ -29,7 +29,10 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
     by_user: dict[str, list[Change]] = {}
     for change in changes:
         by_user.setdefault(change.name, []).append(change)
-    outcomes = {name: user_record(controller.image, controller.config, own) for name, own in by_user.items()}
+    too_many = TOO_MANY_RECORDS if len(by_user) > MAX_RECORDS else None
+    outcomes = {
+        name: too_many or user_record(controller.image, controller.config, own) for name, own in by_user.items()
+    }
     failure = controller.write([record for record in outcomes.values() if not isinstance(record, Refusal)])
     results = []
     for name, outcome in outcomes.items():

@@ -1,6 +1,7 @@
 """CreateAcls, versions 1-3: allow or deny operations (KIP-140).
 
-An ACL that exists already is no error. Without `authorizer.class.name` the answer is SECURITY_DISABLED.
+An ACL that exists already is no error. Without `authorizer.class.name` the answer is SECURITY_DISABLED. More than 10,000 ACLs in
+a request are refused with POLICY_VIOLATION.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from ipaddress import ip_network
 from typing import cast
 
 from tautolog.core.api._acls import disabled, fields_of, unknown
-from tautolog.core.controller.creation import Refusal
+from tautolog.core.controller.creation import MAX_RECORDS, TOO_MANY_RECORDS, Refusal
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.records import too_long
 from tautolog.core.messages.create_acls import AclCreationResult, CreateAclsRequest, CreateAclsResponse
@@ -31,8 +32,13 @@ VERSIONS = (1, 3)
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Create all valid ACLs together, and answer with an error for the others."""
     controller = broker.controller
-    acls = [Acl(*fields_of(creation)) for creation in cast("CreateAclsRequest", request.body).creations]
-    refusals = {acl: disabled(broker) or unknown(acl) or _invalid(acl) for acl in acls}
+    creations = cast("CreateAclsRequest", request.body).creations
+    refused = disabled(broker) or (TOO_MANY_RECORDS if len(creations) > MAX_RECORDS else None)
+    if refused is not None:
+        controller.answer(request.token, CreateAclsResponse(0, [AclCreationResult(*refused)] * len(creations)))
+        return
+    acls = [Acl(*fields_of(creation)) for creation in creations]
+    refusals = {acl: unknown(acl) or _invalid(acl) for acl in acls}
     new = [acl for acl, refusal in refusals.items() if refusal is None and acl not in controller.image.acls]
     outcome = controller.write([AccessControlEntryRecord(broker.chance.uuid(), *acl) for acl in new])
     results = [AclCreationResult(*(refusals[acl] or outcome or Refusal(ErrorCode.NONE, ""))) for acl in acls]

@@ -37,11 +37,12 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
     single = [topic for topic in body.topics if counts[topic.name] == 1]
     outcomes = broker.controller.create_topics(single, validate_only=body.validate_only)
     results = []
+    inherited = _inherited(broker)
     for topic, outcome in zip(single, outcomes, strict=True):
         if isinstance(outcome, Refusal):
             results.append(_refused(topic.name, outcome))
         else:
-            configs = _configs(broker, topic) if request.version >= 5 else []
+            configs = _configs(inherited, topic) if request.version >= 5 else []
             results.append(_created(topic.name, outcome, configs))
     results += (_refused(name, DUPLICATE_NAME) for name, count in counts.items() if count > 1)
     broker.controller.answer(request.token, CreateTopicsResponse(0, results))
@@ -61,16 +62,20 @@ def _refused(name: str, refusal: Refusal) -> CreatableTopicResult:
     return CreatableTopicResult(name, ZERO_UUID, refusal.error, refusal.message)
 
 
-def _configs(broker: Services, topic: CreatableTopic) -> list[CreatableTopicConfigs]:
-    """Return all configs of the topic in the order of their names, with their sources."""
-    overrides = {given.name: given.value for given in topic.configs}
-    found = []
-    for name, definition in sorted(definitions.topic().items()):
-        if name in overrides:
-            value, source = overrides[name], Source.DYNAMIC_TOPIC
-        elif definition.internal:
-            continue
-        else:
-            value, source = effective.inherited(broker.config, definition)
-        found.append(CreatableTopicConfigs(name, value, read_only=False, config_source=source, is_sensitive=False))
-    return found
+def _inherited(broker: Services) -> dict[str, CreatableTopicConfigs]:
+    """Return the configs of a topic that sets none, with their sources. The topics of an answer share these objects."""
+    return {
+        name: _config(name, *effective.inherited(broker.config, definition))
+        for name, definition in sorted(definitions.topic().items())
+        if not definition.internal
+    }
+
+
+def _configs(inherited: dict[str, CreatableTopicConfigs], topic: CreatableTopic) -> list[CreatableTopicConfigs]:
+    """Return all configs of the topic in the order of their names."""
+    found = inherited | {given.name: _config(given.name, given.value, Source.DYNAMIC_TOPIC) for given in topic.configs}
+    return [found[name] for name in sorted(found)]
+
+
+def _config(name: str, value: str | None, source: Source) -> CreatableTopicConfigs:
+    return CreatableTopicConfigs(name, value, read_only=False, config_source=source, is_sensitive=False)

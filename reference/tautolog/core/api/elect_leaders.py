@@ -1,9 +1,12 @@
-"""ElectLeaders, versions 0-2: elect the preferred leaders, or a leader that is not in sync (KIP-460)."""
+"""ElectLeaders, versions 0-2: elect the preferred leaders, or a leader that is not in sync (KIP-460).
+
+A request that names more than 10,000 partitions is refused with POLICY_VIOLATION.
+"""
 
 from __future__ import annotations
 
-from tautolog.core.controller.creation import Refusal
-from tautolog.core.controller.partitions import PREFERRED, UNCLEAN
+from tautolog.core.controller.creation import MAX_RECORDS, TOO_MANY_RECORDS, Refusal
+from tautolog.core.controller.partitions import PREFERRED, UNCLEAN, Place
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.elect_leaders import (
     ElectLeadersRequest,
@@ -11,11 +14,14 @@ from tautolog.core.messages.elect_leaders import (
     PartitionResult,
     ReplicaElectionResult,
 )
+from tautolog.core.metadata.names import MAX_LENGTH
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
 KEY = 43
 VERSIONS = (0, 2)
+
+ELECTED = Refusal(ErrorCode.NONE)
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
@@ -28,26 +34,33 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         asked = [(topic.name, list(range(len(topic.partitions)))) for topic in image.topics.values()]
     else:
         asked = [(topic.topic, topic.partitions) for topic in body.topic_partitions]
+    too_many = body.topic_partitions is not None and sum(len(indexes) for _, indexes in asked) > MAX_RECORDS
+    if kind not in {PREFERRED, UNCLEAN}:
+        refused = Refusal(ErrorCode.INVALID_REQUEST, f"There is no election type {kind}")
+    else:
+        refused = TOO_MANY_RECORDS if too_many else None
+    if too_many and request.version >= 1:  # version 0 has no error code for the whole request
+        asked = []
+    found = [[refused or _place(broker, name, index) for index in indexes] for name, indexes in asked]
+    outcomes = broker.partitions.elect((one for own in found for one in own if not isinstance(one, Refusal)), kind)
     results = []
-    for name, indexes in asked:
-        outcomes = [(index, _elect(broker, name, index, kind)) for index in indexes]
+    for (name, indexes), own in zip(asked, found, strict=True):
+        refusals = (one if isinstance(one, Refusal) else outcomes[one] or ELECTED for one in own)
         partitions = [
-            PartitionResult(index, *(refusal or Refusal(ErrorCode.NONE)))
-            for index, refusal in outcomes
-            if body.topic_partitions is not None or refusal is None or refusal.error != ErrorCode.ELECTION_NOT_NEEDED
+            PartitionResult(index, *refusal)
+            for index, refusal in zip(indexes, refusals, strict=True)
+            if body.topic_partitions is not None or refusal.error != ErrorCode.ELECTION_NOT_NEEDED
         ]
         if partitions:
             results.append(ReplicaElectionResult(name, partitions))
-    error = ErrorCode.NONE if kind in {PREFERRED, UNCLEAN} else ErrorCode.INVALID_REQUEST
-    broker.controller.answer(request.token, ElectLeadersResponse(0, error, results))
+    broker.controller.answer(request.token, ElectLeadersResponse(0, (refused or ELECTED).error, results))
 
 
-def _elect(broker: Services, name: str, index: int, kind: int) -> Refusal | None:
-    if kind not in {PREFERRED, UNCLEAN}:
-        return Refusal(ErrorCode.INVALID_REQUEST, f"There is no election type {kind}")
+def _place(broker: Services, name: str, index: int) -> Place | Refusal:
+    """The messages shorten the name, because the answer has one for each partition."""
     topic = broker.controller.image.topics.get(name)
     if topic is None:
-        return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"No such topic as {name}")
+        return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"No such topic as {name[:MAX_LENGTH]}")
     if not 0 <= index < len(topic.partitions):
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"No such partition as {name}-{index}")
-    return broker.partitions.elect(topic, index, kind)
+    return topic, index

@@ -44,16 +44,19 @@ CLUSTER_OPERATIONS: Final = 8096
 ELECTION_MS: Final = 1000
 """How long an answer waits for a new leader."""
 LOOK_AGAIN_MS: Final = 5
+CREATED_AT_ONCE: Final = 500
+"""The most topics that one request creates. The client asks again for the others, because its answer has none of them."""
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> MetadataResponse | None:
     """Answer now, or when the requested topics have their new leaders."""
-    if not _other_leaders(broker, request):
+    topics = _known_topics(broker, request)
+    if not _other_leaders(broker, topics):
         return _answer(broker, peer, request)
     deadline_ms = broker.now.monotonic_ms + ELECTION_MS
 
     def look() -> None:
-        ended = not broker.replicas.replication.gone.isdisjoint(_other_leaders(broker, request))
+        ended = not broker.replicas.replication.gone.isdisjoint(_other_leaders(broker, topics))
         if ended and broker.now.monotonic_ms < deadline_ms:
             broker.after(LOOK_AGAIN_MS, look)
             return
@@ -65,14 +68,18 @@ def handle(broker: Services, peer: Peer, request: Request) -> MetadataResponse |
     return None
 
 
-def _other_leaders(broker: Services, request: Request) -> set[int]:
-    """The other brokers that lead partitions of the requested topics."""
+def _known_topics(broker: Services, request: Request) -> list[Topic]:
+    """The requested topics that exist, each once."""
     body = request.body
     assert isinstance(body, MetadataRequest)
     image = broker.image
-    topics = [image.topics.get(asked.name or "") or image.by_id.get(asked.topic_id) for asked in body.topics or []]
-    leaders = {partition.leader for topic in topics if topic is not None for partition in topic.partitions}
-    return leaders - {NO_LEADER, broker.node_id}
+    found = (image.topics.get(asked.name or "") or image.by_id.get(asked.topic_id) for asked in body.topics or [])
+    return list(dict.fromkeys(filter(None, found)))
+
+
+def _other_leaders(broker: Services, topics: list[Topic]) -> set[int]:
+    """The other brokers that lead partitions of these topics."""
+    return {partition.leader for topic in topics for partition in topic.partitions} - {NO_LEADER, broker.node_id}
 
 
 def _answer(broker: Services, peer: Peer, request: Request) -> MetadataResponse | None:
@@ -126,7 +133,7 @@ def _answer(broker: Services, peer: Peer, request: Request) -> MetadataResponse 
                 missing[name].error_code = error
         broker.reply(request.token, answer)
 
-    broker.topic_creation.create(list(missing), created)
+    broker.topic_creation.create(list(missing)[:CREATED_AT_ONCE], created)
     return None
 
 

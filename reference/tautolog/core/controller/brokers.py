@@ -13,11 +13,12 @@ of the fenced broker have an old epoch, and the others refuse them.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from functools import cache, partial
 from typing import Final
 
 import attrs
 
-from tautolog.core.controller import creation, elections
+from tautolog.core.controller import elections
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.elections import Rules
 from tautolog.core.errors import ErrorCode
@@ -33,7 +34,7 @@ from tautolog.core.metadata.records import (
     SupportedFeature,
     UnregisterBrokerRecord,
 )
-from tautolog.core.node import CONTROLLERS, Failure, FailureKind, Outcome
+from tautolog.core.node import CONTROLLERS, Durable, Failure, FailureKind, Outcome
 from tautolog.core.protections import Protection
 from tautolog.core.situations import Situation
 from tautolog.core.timers import Timer
@@ -88,7 +89,7 @@ class Brokers:
 
     def _expect(self, node_id: int, epoch: int) -> BrokerSession:
         """Create the session of a broker, or restart its timeout."""
-        timeout_ms = self._controller.config.get_int("broker.session.timeout.ms")
+        timeout_ms = max(1, self._controller.config.get_int("broker.session.timeout.ms"))  # 0 would never end this step
         timer = self._runtime.after(timeout_ms, lambda: self._expired(node_id, epoch))
         session = self._sessions.get(node_id)
         if session is None or session.epoch != epoch:
@@ -120,6 +121,8 @@ class Brokers:
         controller = self._controller
         if body.cluster_id != controller.quorum.cluster_id:
             return ErrorCode.INCONSISTENT_CLUSTER_ID
+        if body.broker_id < 0:  # in a record, a negative leader means no leader or no change
+            return ErrorCode.INVALID_REGISTRATION
         known = controller.image.brokers.get(body.broker_id)
         session = self._sessions.get(body.broker_id)
         if known is not None and known.incarnation_id == body.incarnation_id:
@@ -254,7 +257,7 @@ class Brokers:
                 self._runtime.after(pause_ms, lambda: self._probe(node_id, epoch, longer_ms))
 
         body = ApiVersionsRequest("tautolog", "1")
-        self._runtime.call(address, "probe", *PROBE, body, outcome, timeout_ms=PROBE_TIMEOUT_MS)
+        self._runtime.call(address, "probe", *PROBE, body, outcome, timeout_ms=PROBE_TIMEOUT_MS, after=Durable.NOTHING)
 
     def fence(self, node_id: int, epoch: int, why: str) -> None:
         """Fence a broker: its partitions get other leaders, and it is no longer in sync.
@@ -275,9 +278,10 @@ class Brokers:
         """Unfence a broker. Partitions without a leader may get one."""
         node_id = broker.node_id
         changes: list[MetadataRecord] = []
+        rules = cache(partial(self.rules, back=node_id))
         for topic, index, partition in self._partitions():
             if partition.leader < 0 and node_id in partition.replicas:
-                outcome = self._elect(partition, self.rules(topic, back=node_id))
+                outcome = self._elect(partition, rules(topic))
                 change = elections.change_record(topic.topic_id, index, partition, outcome)
                 if change is not None:
                     changes.append(change)
@@ -317,13 +321,14 @@ class Brokers:
     def _moved_away(self, node_id: int, *, lost: Collection[int] = (), leaving: bool = False) -> list[MetadataRecord]:
         """Return the changes of all partitions that need another leader or other in-sync replicas without this broker."""
         changes: list[MetadataRecord] = []
+        rules = cache(partial(self.rules, gone=node_id))
         for topic, index, partition in self._partitions():
             if node_id not in partition.isr and node_id != partition.leader and node_id not in partition.elr:
                 continue
             isr = [node for node in partition.isr if node != node_id]
             if leaving and not isr:
                 continue  # the last in-sync replica stays the leader until its broker stops
-            outcome = self._elect(partition, self.rules(topic, gone=node_id), isr=isr, lost=lost)
+            outcome = self._elect(partition, rules(topic), isr=isr, lost=lost)
             change = elections.change_record(topic.topic_id, index, partition, outcome)
             if change is not None:
                 changes.append(change)
@@ -339,9 +344,5 @@ class Brokers:
 
     def _write(self, first: list[MetadataRecord], changes: list[MetadataRecord]) -> ErrorCode:
         """Write records that belong together. A very large number of changes needs several batches."""
-        records = first + changes
-        for start in range(0, len(records), creation.MAX_RECORDS):
-            refusal = self._controller.write(records[start : start + creation.MAX_RECORDS])
-            if refusal is not None:
-                return refusal.error
-        return ErrorCode.NONE
+        refusal = self._controller.write_in_batches(first + changes)
+        return ErrorCode.NONE if refusal is None else refusal.error

@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
+from tautolog.core.configs import definitions
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller import config_changes, creation, user_changes
@@ -33,7 +34,6 @@ from tautolog.core.metadata.records import (
     MetadataRecord,
     ProducerIdsRecord,
     RemoveTopicRecord,
-    decode,
     encode,
 )
 from tautolog.core.node import Durable, Token
@@ -90,8 +90,8 @@ class Controller:
     def lead(self) -> None:
         """Start with the committed metadata. In a new cluster, write the first records."""
         self.image = Image()
-        for value in self._metadata.snapshot():
-            self.image.apply(decode(value))
+        for record in self._metadata.image.records():  # the images can share their lists, because none is ever changed
+            self.image.apply(record)
         if not self.image.features:
             records: list[MetadataRecord] = [
                 FeatureLevelRecord(name, level) for name, (_, level) in features.SUPPORTED.items()
@@ -108,7 +108,7 @@ class Controller:
         """This node is no longer the controller: answer the waiting requests."""
         waiting, self._waiting = self._waiting, {}
         for token, message in waiting.values():
-            self.runtime.reply(token, not_controller(type(message)))
+            self.runtime.reply(token, not_controller(type(message)), Durable.NOTHING)
 
     def write(self, records: Sequence[MetadataRecord]) -> Refusal | None:
         """Append all records or none. Return the reason if it fails."""
@@ -133,6 +133,14 @@ class Controller:
             return _STORAGE_ERROR
         for record in records:
             self.image.apply(record)
+        return None
+
+    def write_in_batches(self, records: Sequence[MetadataRecord]) -> Refusal | None:
+        """Append any number of records. If it fails, the batches before the failure stay."""
+        for start in range(0, len(records), creation.MAX_RECORDS):
+            refusal = self.write(records[start : start + creation.MAX_RECORDS])
+            if refusal is not None:
+                return refusal
         return None
 
     def answer(self, token: Token, message: Message) -> None:
@@ -162,6 +170,8 @@ class Controller:
         """
         if creation.asks_too_much(self.config, topics):
             return [creation.TOO_MANY_PARTITIONS for _ in topics]
+        if len(topics) > creation.MAX_RECORDS:
+            return [creation.TOO_MANY_RECORDS for _ in topics]
         outcomes = [
             creation.topic_records(self.image, self.config, topic, self._fresh_id(), self.runtime.chance)
             for topic in topics
@@ -178,6 +188,8 @@ class Controller:
         self, wishes: Sequence[CreatePartitionsTopic], *, validate_only: bool = False
     ) -> list[Refusal | None]:
         """Add partitions to topics, and return a refusal or None for each one, in order. The names must be different."""
+        if len(wishes) > creation.MAX_RECORDS:
+            return [creation.TOO_MANY_RECORDS for _ in wishes]
         outcomes: list[Refusal | None] = []
         records: list[MetadataRecord] = []
         allowed = creation.MAX_PARTITIONS
@@ -218,11 +230,13 @@ class Controller:
         return self._check_count(records) if validate_only else self.write(records)
 
     def topic_setting(self, topic: Topic, name: str) -> str:
-        """Return the value of a topic config: from the topic, the cluster-wide broker configs, or the controller's own configs."""
-        for layer in (topic.configs, self.image.configs.get((Resource.BROKER, ""), {})):
-            if name in layer:
-                return layer[name]
-        return self.config.get_str(name).lower()
+        """Return the value of a topic config: from the topic, the cluster-wide broker configs, or the controller's own configs.
+
+        It has its normal form, because a client may have written ` TRUE`.
+        """
+        layers = topic.configs, self.image.configs.get((Resource.BROKER, ""), {})
+        text = next((layer[name] for layer in layers if name in layer), None)
+        return definitions.topic()[name].shown(self.config.text(name) if text is None else text) or ""
 
     # producer ids
 

@@ -6,17 +6,23 @@ member must be alive, and must not have restarted since it caught up (KIP-841, K
 
 A reassignment first adds the new replicas. When all of them are in sync, it removes the old ones. If the replication factor
 becomes smaller, it also waits for the replicas that stay.
+
+The changes of one request are one batch, because each batch costs a write, a sync and an answer to each other node. So each change is
+computed from the state before the request, and a request changes a partition at most once.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Final
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cache, partial
+from itertools import islice
+from typing import Final, TypeAlias
 
 from tautolog.core.controller import elections
 from tautolog.core.controller.brokers import Brokers
 from tautolog.core.controller.controller import Controller
-from tautolog.core.controller.creation import MAX_RECORDS, Refusal, check_replicas
+from tautolog.core.controller.creation import Refusal, check_replicas
+from tautolog.core.controller.elections import Rules
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.alter_partition import (
     AlterPartitionRequest,
@@ -26,7 +32,7 @@ from tautolog.core.messages.alter_partition import (
     AlterPartitionResponseTopicData,
 )
 from tautolog.core.metadata.image import Partition, Topic
-from tautolog.core.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord
+from tautolog.core.metadata.records import NO_LEADER, PartitionChangeRecord
 from tautolog.core.protections import Protection
 from tautolog.core.situations import Situation
 from tautolog.core.timers import Timer
@@ -38,6 +44,12 @@ NOT_AVAILABLE: Final = Refusal(
     ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, "The preferred leader is not in sync, or its broker is down."
 )
 NONE_ELIGIBLE: Final = Refusal(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, "No replica that may lead is available.")
+AT_ONCE: Final = 1000
+"""The most preferred leaders that the periodic election elects in one step, as in Kafka."""
+NEXT_MS: Final = 100
+
+Place: TypeAlias = tuple[Topic, int]
+_Decision: TypeAlias = PartitionChangeRecord | Refusal | None
 
 
 def _moved(target: Sequence[int], adding: Sequence[int], removing: Sequence[int], isr: Sequence[int]) -> bool:
@@ -57,8 +69,11 @@ class Partitions:
         """Start the periodic election of preferred leaders."""
         config = self._controller.config
         if config.get_bool("auto.leader.rebalance.enable"):
-            interval_ms = config.get_int("leader.imbalance.check.interval.seconds") * 1000
-            self._rebalance = self._controller.runtime.after(interval_ms, self._balance)
+            self._balance_after(config.get_int("leader.imbalance.check.interval.seconds") * 1000)
+
+    def _balance_after(self, delay_ms: int) -> None:
+        self.step_down()
+        self._rebalance = self._controller.runtime.after(max(delay_ms, NEXT_MS), self._balance)
 
     def step_down(self) -> None:
         """Stop the periodic election, because this node is no longer the controller."""
@@ -66,15 +81,23 @@ class Partitions:
             self._rebalance.cancel()
 
     def _balance(self) -> None:
-        changes: list[MetadataRecord] = []
-        for topic in self._controller.image.topics.values():
-            for index, partition in enumerate(topic.partitions):
-                if partition.leader != partition.replicas[0]:
-                    change = self._preferred(topic, index, partition)
-                    if change is not None:
-                        changes.append(change)
-        self._controller.write(changes[:MAX_RECORDS])
         self.lead()
+        rules = cache(partial(self._brokers.rules, prefer_first=True))
+        possible = (
+            _preferred(topic, index, rules(topic))
+            for topic in self._controller.image.topics.values()
+            for index, partition in enumerate(topic.partitions)
+            if partition.leader != partition.replicas[0]
+        )
+        changes = list(islice(filter(None, possible), AT_ONCE))
+        if self._controller.write(changes) is None and len(changes) == AT_ONCE:
+            self._balance_after(NEXT_MS)
+
+    def _write(self, decisions: Mapping[Place, _Decision]) -> dict[Place, Refusal | None]:
+        """Write all changes, and return for each partition why it was not changed."""
+        changes = [one for one in decisions.values() if isinstance(one, PartitionChangeRecord)]
+        failure = self._controller.write_in_batches(changes)
+        return {place: failure if isinstance(one, PartitionChangeRecord) else one for place, one in decisions.items()}
 
     # in-sync sets
 
@@ -83,40 +106,45 @@ class Partitions:
         broker = self._controller.image.brokers.get(body.broker_id)
         if broker is None or broker.epoch != body.broker_epoch:
             return AlterPartitionResponse(0, ErrorCode.STALE_BROKER_EPOCH)
+        by_id, rules = self._controller.image.by_id, cache(self._brokers.rules)
+        decisions: dict[Place, _Decision] = {}
+
+        def decide(topic: Topic | None, data: AlterPartitionRequestPartitionData) -> ErrorCode:
+            index = data.partition_index
+            if topic is None or not 0 <= index < len(topic.partitions):
+                return ErrorCode.UNKNOWN_TOPIC_ID if topic is None else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+            if decisions.get((topic, index)) is not None:
+                return ErrorCode.INVALID_UPDATE_VERSION  # the earlier change begins the next partition epoch
+            error, decisions[topic, index] = self._alter(topic, body.broker_id, data, rules(topic))
+            return error
+
+        errors = [[decide(by_id.get(asked.topic_id), data) for data in asked.partitions] for asked in body.topics]
+        failures = self._write(decisions)
         topics = []
-        for asked in body.topics:
-            topic = self._controller.image.by_id.get(asked.topic_id)
-            answers = [self._alter(topic, body.broker_id, data) for data in asked.partitions]
+        for asked, own in zip(body.topics, errors, strict=True):
+            answers = [
+                AlterPartitionResponsePartitionData(data.partition_index, error)
+                if error
+                else _altered((by_id[asked.topic_id], data.partition_index), failures)
+                for data, error in zip(asked.partitions, own, strict=True)
+            ]
             topics.append(AlterPartitionResponseTopicData(asked.topic_id, answers))
         return AlterPartitionResponse(0, 0, topics)
 
     def _alter(
-        self, topic: Topic | None, sender: int, data: AlterPartitionRequestPartitionData
-    ) -> AlterPartitionResponsePartitionData:
+        self, topic: Topic, sender: int, data: AlterPartitionRequestPartitionData, rules: Rules
+    ) -> tuple[ErrorCode, PartitionChangeRecord | None]:
         index = data.partition_index
-        if topic is None or not 0 <= index < len(topic.partitions):
-            error = ErrorCode.UNKNOWN_TOPIC_ID if topic is None else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            return AlterPartitionResponsePartitionData(index, error)
         partition = topic.partitions[index]
-        current = partition.leader, partition.leader_epoch, partition.partition_epoch
         error = self._refusal(partition, sender, data)
         if not error:
             isr = [member.broker_id for member in data.new_isr_with_epochs]
-            error = self._accept(topic, index, partition, isr, recovering=data.leader_recovery_state == 1)
-        elif (sender, data.leader_epoch, data.partition_epoch) == current:
+            return error, _accepted(topic, index, rules, isr, recovering=data.leader_recovery_state == 1)
+        current = partition.leader, partition.leader_epoch, partition.partition_epoch
+        if (sender, data.leader_epoch, data.partition_epoch) == current:
             # A late copy must not succeed when the reason has gone. An empty change begins the next partition epoch.
-            self._controller.write([PartitionChangeRecord(index, topic.topic_id)])
-        if error:
-            return AlterPartitionResponsePartitionData(index, error)
-        return AlterPartitionResponsePartitionData(
-            index,
-            0,
-            partition.leader,
-            partition.leader_epoch,
-            partition.isr,
-            int(partition.recovering),
-            partition.partition_epoch,
-        )
+            return error, PartitionChangeRecord(index, topic.topic_id)
+        return error, None
 
     def _refusal(self, partition: Partition, sender: int, data: AlterPartitionRequestPartitionData) -> ErrorCode:
         """Return the error if a proposal is refused (`alter_partition` in the model)."""
@@ -131,9 +159,8 @@ class Partitions:
             self._controller.runtime.reached.add(Situation.OUTDATED_ISR)
             return ErrorCode.INVALID_UPDATE_VERSION
         members = data.new_isr_with_epochs
-        if not any(member.broker_id == sender for member in members) or any(
-            member.broker_id not in partition.replicas for member in members
-        ):
+        ids = {member.broker_id for member in members}
+        if sender not in ids or len(ids) < len(members) or not ids.issubset(partition.replicas):
             return ErrorCode.INVALID_REQUEST
         for member in members:
             broker = self._controller.image.brokers.get(member.broker_id)
@@ -146,61 +173,31 @@ class Partitions:
                 return ErrorCode.INELIGIBLE_REPLICA
         return ErrorCode.NONE
 
-    def _accept(self, topic: Topic, index: int, partition: Partition, isr: list[int], *, recovering: bool) -> ErrorCode:
-        rules = self._brokers.rules(topic)
-        replicas = [node for node in partition.replicas if node not in partition.removing]
-        if _moved(replicas, partition.adding, partition.removing, isr):
-            outcome = elections.elect(partition, rules, isr=isr, replicas=replicas)
-            none: list[int] | None = []
-        else:
-            replicas, none = partition.replicas, None
-            outcome = elections.elect(partition, rules, isr=isr)
-        outcome = outcome._replace(recovering=recovering and partition.recovering)
-        change = elections.change_record(
-            topic.topic_id, index, partition, outcome, replicas=replicas, adding=none, removing=none
-        )
-        refusal = None if change is None else self._controller.write([change])
-        return ErrorCode.NONE if refusal is None else refusal.error
-
     # elections
 
-    def elect(self, topic: Topic, index: int, kind: int) -> Refusal | None:
-        """Handle ElectLeaders: a preferred election, or an unclean election for a partition without a leader."""
-        partition = topic.partitions[index]
-        if kind == PREFERRED:
-            if partition.leader == partition.replicas[0]:
-                return NOT_NEEDED
-            change = self._preferred(topic, index, partition)
-            return NOT_AVAILABLE if change is None else self._write(change)
-        if partition.leader != NO_LEADER:
-            return NOT_NEEDED
-        rules = self._brokers.rules(topic)._replace(unclean=True)
-        outcome = elections.elect(partition, rules)
-        if outcome.leader == NO_LEADER:
-            return NONE_ELIGIBLE
-        change = elections.change_record(topic.topic_id, index, partition, outcome)
-        return None if change is None else self._write(change)
-
-    def _preferred(self, topic: Topic, index: int, partition: Partition) -> PartitionChangeRecord | None:
-        rules = self._brokers.rules(topic, prefer_first=True)
-        first = partition.replicas[0]
-        if first not in partition.isr or not rules.active(first):
-            return None
-        return elections.change_record(topic.topic_id, index, partition, elections.elect(partition, rules))
-
-    def _write(self, change: PartitionChangeRecord) -> Refusal | None:
-        return self._controller.write([change])
+    def elect(self, places: Iterable[Place], kind: int) -> dict[Place, Refusal | None]:
+        """Handle ElectLeaders: preferred elections, or unclean elections for partitions without a leader."""
+        rules = cache(partial(self._brokers.rules, prefer_first=kind == PREFERRED))
+        return self._write({place: _elected(*place, kind, rules(place[0])) for place in dict.fromkeys(places)})
 
     # reassignment
 
-    def reassign(self, topic: Topic, index: int, target: Sequence[int] | None, *, resize: bool) -> Refusal | None:
-        """Start to move a partition to other replicas. None cancels a move. Without `resize`, their number must stay."""
+    def reassign(self, targets: Mapping[Place, Sequence[int] | None], *, resize: bool) -> dict[Place, Refusal | None]:
+        """Start to move partitions to other replicas. None cancels a move. Without `resize`, their number must stay."""
+        rules = cache(self._brokers.rules)
+        return self._write(
+            {place: self._reassign(*place, target, rules(place[0]), resize=resize) for place, target in targets.items()}
+        )
+
+    def _reassign(
+        self, topic: Topic, index: int, target: Sequence[int] | None, rules: Rules, *, resize: bool
+    ) -> _Decision:
         partition = topic.partitions[index]
         original = [node for node in partition.replicas if node not in partition.adding]
         if target is None:
             if not partition.adding and not partition.removing:
                 return Refusal(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
-            return self._replace(topic, index, partition, original, [], [])
+            return _replaced(topic, index, rules, original, [], [])
         refusal = check_replicas(self._controller.image, target)
         if refusal is not None:
             return refusal
@@ -211,27 +208,8 @@ class Partitions:
         adding = [node for node in target if node not in original]
         removing = [node for node in original if node not in target]
         if _moved(target, adding, removing, partition.isr):
-            return self._replace(topic, index, partition, list(target), [], [])
-        return self._replace(topic, index, partition, [*target, *removing], adding, removing)
-
-    def _replace(
-        self,
-        topic: Topic,
-        index: int,
-        partition: Partition,
-        replicas: list[int],
-        adding: list[int],
-        removing: list[int],
-    ) -> Refusal | None:
-        outcome = elections.elect(partition, self._brokers.rules(topic), replicas=replicas)
-        complete = {*partition.isr, *partition.elr} or set(partition.last_known_elr)
-        if complete and complete.isdisjoint(replicas) and not outcome.isr:
-            text = f"None of the replicas {replicas} of {topic.name}-{index} has all records: that would be an unclean election."
-            return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, text)
-        change = elections.change_record(
-            topic.topic_id, index, partition, outcome, replicas=replicas, adding=adding, removing=removing
-        )
-        return None if change is None else self._write(change)
+            return _replaced(topic, index, rules, list(target), [], [])
+        return _replaced(topic, index, rules, [*target, *removing], adding, removing)
 
     def reassigning(self) -> Iterator[tuple[Topic, int, Partition]]:
         """Yield each partition that is moving to other replicas."""
@@ -239,3 +217,67 @@ class Partitions:
             for index, partition in enumerate(topic.partitions):
                 if partition.adding or partition.removing:
                     yield topic, index, partition
+
+
+def _accepted(
+    topic: Topic, index: int, rules: Rules, isr: list[int], *, recovering: bool
+) -> PartitionChangeRecord | None:
+    partition = topic.partitions[index]
+    replicas = [node for node in partition.replicas if node not in partition.removing]
+    if _moved(replicas, partition.adding, partition.removing, isr):
+        outcome = elections.elect(partition, rules, isr=isr, replicas=replicas)
+        none: list[int] | None = []
+    else:
+        replicas, none = partition.replicas, None
+        outcome = elections.elect(partition, rules, isr=isr)
+    outcome = outcome._replace(recovering=recovering and partition.recovering)
+    return elections.change_record(
+        topic.topic_id, index, partition, outcome, replicas=replicas, adding=none, removing=none
+    )
+
+
+def _altered(place: Place, failures: Mapping[Place, Refusal | None]) -> AlterPartitionResponsePartitionData:
+    """The answer to an accepted proposal, after the write."""
+    topic, index = place
+    failure, state = failures[place], topic.partitions[index]
+    if failure is not None:
+        return AlterPartitionResponsePartitionData(index, failure.error)
+    return AlterPartitionResponsePartitionData(
+        index, 0, state.leader, state.leader_epoch, state.isr, int(state.recovering), state.partition_epoch
+    )
+
+
+def _elected(topic: Topic, index: int, kind: int, rules: Rules) -> _Decision:
+    partition = topic.partitions[index]
+    if kind == PREFERRED:
+        if partition.leader == partition.replicas[0]:
+            return NOT_NEEDED
+        return _preferred(topic, index, rules) or NOT_AVAILABLE
+    if partition.leader != NO_LEADER:
+        return NOT_NEEDED
+    outcome = elections.elect(partition, rules._replace(unclean=True))
+    if outcome.leader == NO_LEADER:
+        return NONE_ELIGIBLE
+    return elections.change_record(topic.topic_id, index, partition, outcome)
+
+
+def _preferred(topic: Topic, index: int, rules: Rules) -> PartitionChangeRecord | None:
+    partition = topic.partitions[index]
+    first = partition.replicas[0]
+    if first not in partition.isr or not rules.active(first):
+        return None
+    return elections.change_record(topic.topic_id, index, partition, elections.elect(partition, rules))
+
+
+def _replaced(
+    topic: Topic, index: int, rules: Rules, replicas: list[int], adding: list[int], removing: list[int]
+) -> _Decision:
+    partition = topic.partitions[index]
+    outcome = elections.elect(partition, rules, replicas=replicas)
+    complete = {*partition.isr, *partition.elr} or set(partition.last_known_elr)
+    if complete and complete.isdisjoint(replicas) and not outcome.isr:
+        text = f"None of the replicas {replicas} of {topic.name}-{index} has all records: that would be an unclean election."
+        return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, text)
+    return elections.change_record(
+        topic.topic_id, index, partition, outcome, replicas=replicas, adding=adding, removing=removing
+    )

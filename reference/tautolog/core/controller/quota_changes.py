@@ -15,6 +15,7 @@ from tautolog.core.metadata.records import ClientQuotaRecord, MetadataRecord, Qu
 from tautolog.core.quotas import CLIENT_ID, CONNECTIONS, CONSUMED, IP, PRODUCED, REQUESTS, USER
 
 MAX_RATE: Final = 2**63 - 1
+KEYS: Final = PRODUCED, CONSUMED, REQUESTS, CONNECTIONS
 
 
 def quota_records(entity: Entity, changes: Sequence[OpData]) -> list[MetadataRecord] | Refusal:
@@ -27,6 +28,7 @@ def quota_records(entity: Entity, changes: Sequence[OpData]) -> list[MetadataRec
     return [
         ClientQuotaRecord(list(entity), change.key, 0.0 if change.remove else change.value, change.remove)
         for change in changes
+        if change.key in KEYS  # another key has no quota that could be removed
     ]
 
 

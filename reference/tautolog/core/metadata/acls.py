@@ -7,6 +7,7 @@ allowance. Some allowed operations include another one, for example Read include
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Hashable, Mapping
 from enum import IntEnum
 from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple
@@ -130,46 +131,78 @@ class Filter(NamedTuple):
 
     def matches(self, acl: Acl) -> bool:
         """Whether this filter selects the ACL."""
-        if self.pattern_type == MATCH:
-            covered = self.resource_name is None or acl.covers(self.resource_name)
-            return covered and self._replace(resource_name=None, pattern_type=ANY).matches(acl)
-        return all(wanted in {None, ANY, value} for wanted, value in zip(self, acl, strict=True))
+        if self.resource_name is not None:
+            covered = (
+                acl.covers(self.resource_name)
+                if self.pattern_type == MATCH
+                else acl.resource_name == self.resource_name
+            )
+            if not covered:
+                return False
+        return (
+            self.resource_type in {ANY, acl.resource_type}
+            and self.pattern_type in {ANY, MATCH, acl.pattern_type}
+            and self.principal in {None, acl.principal}
+            and self.host in {None, acl.host}
+            and self.operation in {ANY, acl.operation}
+            and self.permission_type in {ANY, acl.permission_type}
+        )
+
+
+def _keys(acl: Acl) -> tuple[Hashable, ...]:
+    """The keys of an ACL in the index: its pattern, its pattern with its principal, and its principal."""
+    return acl[:3], acl[:4], acl.principal
 
 
 class Acls:
-    """All ACLs of the cluster. The time for a decision does not depend on the number of ACLs for other resources."""
+    """All ACLs of the cluster. The time for a decision does not depend on the ACLs for other resources or other principals."""
 
     def __init__(self) -> None:
         self.by_id: dict[bytes, Acl] = {}
-        self._by_pattern: dict[tuple[int, str | None, int], dict[Acl, bytes]] = {}
+        self._all: dict[Acl, bytes] = {}
+        self._index: dict[Hashable, dict[Acl, bytes]] = {}
         self._lengths: Counter[int] = Counter()
-        """The lengths of the names in ACLs. Only prefixes of these lengths need a lookup."""
+        """The lengths of the prefixes in ACLs. Only prefixes of these lengths need a lookup."""
         self._cache: dict[tuple[str, str, int, str], int | None] = {}
 
     def __contains__(self, acl: Acl) -> bool:
-        return acl in self._by_pattern.get(acl[:3], ())
+        return acl in self._all
 
     def add(self, acl_id: bytes, acl: Acl) -> None:
         """Add an ACL that does not exist yet."""
         self.by_id[acl_id] = acl
-        self._by_pattern.setdefault(acl[:3], {})[acl] = acl_id
-        self._lengths[len(acl.resource_name)] += 1
-        self._cache.clear()
+        self._all[acl] = acl_id
+        for key in _keys(acl):
+            self._index.setdefault(key, {})[acl] = acl_id
+        self._changed(acl, 1)
 
     def remove(self, acl_id: bytes) -> None:
         """Remove an existing ACL."""
         acl = self.by_id.pop(acl_id)
-        del self._by_pattern[acl[:3]][acl]
-        if not self._by_pattern[acl[:3]]:
-            del self._by_pattern[acl[:3]]
-        self._lengths -= Counter([len(acl.resource_name)])
+        del self._all[acl]
+        for key in _keys(acl):
+            del self._index[key][acl]
+            if not self._index[key]:
+                del self._index[key]
+        self._changed(acl, -1)
+
+    def _changed(self, acl: Acl, step: int) -> None:
         self._cache.clear()
+        if acl.pattern_type == PatternType.PREFIXED:
+            length = len(acl.resource_name)
+            self._lengths[length] += step
+            if not self._lengths[length]:
+                del self._lengths[length]
+
+    def candidates(self, wanted: Filter) -> Mapping[Acl, bytes]:
+        """Return the ACLs that `select` has to compare with a filter, and their ids."""
+        if wanted.resource_type != ANY and wanted.resource_name is not None and wanted.pattern_type not in {ANY, MATCH}:
+            return self._index.get(wanted[:3] if wanted.principal is None else wanted[:4], {})
+        return self._all if wanted.principal is None else self._index.get(wanted.principal, {})
 
     def select(self, wanted: Filter) -> dict[bytes, Acl]:
         """Return the ACLs that match a filter, by id."""
-        if wanted.resource_type != ANY and wanted.resource_name is not None and wanted.pattern_type not in {ANY, MATCH}:
-            return {acl_id: acl for acl, acl_id in self._by_pattern.get(wanted[:3], {}).items() if wanted.matches(acl)}
-        return {acl_id: acl for acl_id, acl in self.by_id.items() if wanted.matches(acl)}
+        return {acl_id: acl for acl, acl_id in self.candidates(wanted).items() if wanted.matches(acl)}
 
     def permitted(self, principal: str, host: str, kind: int, name: str) -> int | None:
         """Return the set of operations that a client may do on a resource. None means that the resource has no ACL for any client."""
@@ -185,7 +218,10 @@ class Acls:
     def _decide(self, principal: str, host: str, kind: int, name: str) -> int | None:
         patterns = [(kind, name, PatternType.LITERAL), (kind, WILDCARD, PatternType.LITERAL)]
         patterns += ((kind, name[:length], PatternType.PREFIXED) for length in self._lengths if length <= len(name))
-        found = [acl for pattern in patterns for acl in self._by_pattern.get(pattern, ())]
+        used = [pattern for pattern in patterns if pattern in self._index]
+        found = [
+            acl for pattern in used for one in (principal, ALL_USERS) for acl in self._index.get((*pattern, one), ())
+        ]
         allowed = denied = 0
         for acl in found:
             if acl.is_for(principal, host):
@@ -194,7 +230,7 @@ class Acls:
                     allowed |= operations | _INCLUDES.get(acl.operation, 0)
                 else:
                     denied |= operations
-        return allowed & ~denied if found else None
+        return allowed & ~denied if used else None
 
 
 def normal_address(host: str) -> str:

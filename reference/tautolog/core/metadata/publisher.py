@@ -8,11 +8,12 @@ their subscription, and the answers that wait for this offset are sent.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable
-from typing import TypeAlias
+from collections.abc import Callable, Sequence
+from typing import Any, TypeAlias
 
 import attrs
 
+from tautolog.core.errors import InvariantBroken
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.records import (
     AccessControlEntryRecord,
@@ -28,7 +29,7 @@ from tautolog.core.metadata.records import (
     decode,
     encode,
 )
-from tautolog.core.ports import NewerDataError
+from tautolog.core.ports import NewerDataError, SyncFailed
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.timers import Action
 
@@ -58,6 +59,19 @@ class Changes:
                 self.deleted.append(image.by_id[record.topic_id])
             case RegisterBrokerRecord() | UnregisterBrokerRecord() | BrokerRegistrationChangeRecord():
                 self.brokers[record.broker_id] = None
+
+
+@attrs.frozen
+class Snapshot(Sequence[bytes]):
+    """The values of a snapshot. Each is encoded when it is read, so that a reader can spread this work over many steps."""
+
+    records: list[MetadataRecord]
+
+    def __len__(self) -> int:
+        return len(self.records)
+
+    def __getitem__(self, place: Any) -> Any:
+        return Snapshot(self.records[place]) if isinstance(place, slice) else encode(self.records[place])
 
 
 Subscriber: TypeAlias = Callable[[Changes], None]
@@ -117,16 +131,24 @@ class Metadata:
         gone = [topic for topic in before.topics.values() if topic.topic_id not in self.image.by_id]
         self._reached(end_offset, _everything(self.image, gone))
 
-    def snapshot(self) -> list[bytes]:
-        """Return the shortest list of records that gives the image."""
-        return [encode(record) for record in self.image.records()]
+    def snapshot(self) -> Snapshot:
+        """Return the shortest list of records that gives the image. Later changes of the image do not change it."""
+        return Snapshot(self.image.records())
 
     def _reached(self, end_offset: int, changes: Changes) -> None:
         self.end_offset = end_offset
         if self._publishing:
             self._tell(changes)
+        errors = []
         while self._waiting and self._waiting[0][0] <= end_offset:
-            heapq.heappop(self._waiting)[2]()
+            try:
+                heapq.heappop(self._waiting)[2]()
+            except Exception as error:  # the other actions would wait for a commit that may never come
+                if isinstance(error, (SyncFailed, InvariantBroken, NewerDataError)):
+                    raise
+                errors.append(error)
+        if errors:
+            raise errors[0]
 
     def _tell(self, changes: Changes) -> None:
         for subscriber in self._subscribers:

@@ -13,7 +13,9 @@ from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata.acls import (
+    ALL_USERS,
     EVERYTHING,
+    Filter,
     Operation,
     PatternType,
     ResourceType,
@@ -51,10 +53,12 @@ class Authorizer:
         return bool(self.operations(peer, kind, name) >> operation & 1)
 
     def allows_some_topic(self, peer: Peer, operation: Operation) -> bool:
-        """Whether this operation is permitted on at least one topic, which need not exist (KIP-679)."""
+        """Whether this operation, which no other one includes, is permitted on some topic. It need not exist (KIP-679)."""
         allows = partial(self.allows, peer, operation, ResourceType.TOPIC)
+        acls = self._metadata.image.acls
         return allows(_UNUSED) or any(
             allows(acl.resource_name + _UNUSED if acl.pattern_type == PatternType.PREFIXED else acl.resource_name)
-            for acl in self._metadata.image.acls.by_id.values()
-            if acl.is_for(peer.principal, peer.host)
+            for principal in (peer.principal, ALL_USERS)
+            for acl in acls.candidates(Filter(principal=principal))
+            if acl.resource_type == ResourceType.TOPIC and acl.operation in {operation, Operation.ALL}
         )

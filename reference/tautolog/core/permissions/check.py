@@ -4,17 +4,19 @@
 * `remove` takes forbidden parts out of the request. The handler gets the rest, and the errors are added to its answer.
 * A function in `edits` changes the answer, for example to hide topics.
 
-Each missing permission that causes an error is one line in the audit log.
+Each missing permission that causes an error is one line in the audit log. A request with more than `MOST_REFUSED` refused parts closes its
+connection: an error for each part would be a long step that any client could cause.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from copy import copy
+from functools import cache
 from typing import Any, Final
 
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.errors import ErrorCode
+from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.messages._base import ZERO_UUID, Message
 from tautolog.core.metadata.acls import (
     CLUSTER_NAME,
@@ -23,12 +25,13 @@ from tautolog.core.metadata.acls import (
 )
 from tautolog.core.node import Peer, Report, Request
 from tautolog.core.permissions.authorizer import Authorizer
-from tautolog.core.permissions.refusals import Shape, add_result, empty_answer, name_of, refuse, shape_of
+from tautolog.core.permissions.refusals import Shape, add_result, empty_answer, name_of, parts_of, refuse, shape_of
 from tautolog.core.security import audit
 from tautolog.core.services import Services
 
 MOST_LINES: Final = 20
 """The maximum number of audit lines for one request."""
+MOST_REFUSED: Final = 10_000
 
 
 class Denied(Exception):  # noqa: N818  # it is a decision, not a mistake
@@ -41,7 +44,19 @@ class Denied(Exception):  # noqa: N818  # it is a decision, not a mistake
 class Check:
     """One request and its sender. `request` is a copy, which the handler gets after the check."""
 
-    __slots__ = ("_logged", "api", "authorizer", "body", "broker", "edits", "peer", "request", "shape", "version")
+    __slots__ = (
+        "_logged",
+        "_refused",
+        "api",
+        "authorizer",
+        "body",
+        "broker",
+        "edits",
+        "peer",
+        "request",
+        "shape",
+        "version",
+    )
 
     def __init__(self, broker: Services, authorizer: Authorizer, api: str, peer: Peer, request: Request) -> None:
         self.broker = broker
@@ -55,6 +70,7 @@ class Check:
         self.request = Request(request.key, request.version, request.client_id, self.body, request.token)
         self.edits: list[Callable[[Any], None]] = []
         self._logged: set[tuple[Operation, ResourceType, str]] = set()
+        self._refused = 0
 
     def allows(self, operation: Operation, kind: ResourceType, name: str = CLUSTER_NAME) -> bool:
         """Whether the sender has a permission. This writes no audit line."""
@@ -77,8 +93,15 @@ class Check:
         if (operation, kind, name) not in self._logged and len(self._logged) < MOST_LINES:
             self._logged.add((operation, kind, name))
             self.audit(operation=operation.title, resource=f"{kind.title}:{name}")
-        text = f"{kind.title} authorization failed: this request needs the permission {operation.title}."
-        return Refusal(ErrorCode[f"{kind.name}_AUTHORIZATION_FAILED"], text)
+        return _missing(operation, kind)
+
+    def count_refused(self, part: Any, shape: Shape = ()) -> None:
+        """Count a refused part of the request and the parts inside it. Raise `ProtocolError` if there are too many."""
+        self._refused += 1
+        if self._refused > MOST_REFUSED:
+            raise ProtocolError(f"{self.api} has more than {MOST_REFUSED} parts that the client may not use")
+        for inner in parts_of(part, shape):
+            self.count_refused(inner, shape[1:])
 
     def audit(self, **details: str) -> None:
         """Write a line about a refusal to the audit log."""
@@ -94,12 +117,14 @@ class Check:
         refusal = self.lacks(operation, kind, name)
         if refusal is not None:
             answer = empty_answer(self.body)
-            refuse(answer, self.body, self.shape if repeat or not hasattr(answer, "error_code") else (), refusal)
+            shape = self.shape if repeat or not hasattr(answer, "error_code") else ()
+            self.count_refused(self.body, shape)
+            refuse(answer, self.body, shape, refusal)
             raise Denied(answer)
 
     def remove(self, refusal_of: Callable[[Any], Refusal | None], shape: Shape = ()) -> None:
         """Take the parts with an error out of the request, and add their results to the answer."""
-        edit = remove_parts(self.body, shape or self.shape, refusal_of)
+        edit = remove_parts(self, self.body, shape or self.shape, refusal_of)
         if edit is not None:
             self.edits.append(edit)
 
@@ -109,8 +134,14 @@ class Check:
             edit(answer)
 
 
+@cache
+def _missing(operation: Operation, kind: ResourceType) -> Refusal:
+    text = f"{kind.title} authorization failed: this request needs the permission {operation.title}."
+    return Refusal(ErrorCode[f"{kind.name}_AUTHORIZATION_FAILED"], text)
+
+
 def remove_parts(
-    asked: Message, shape: Shape, refusal_of: Callable[[Any], Refusal | None]
+    check: Check, asked: Message, shape: Shape, refusal_of: Callable[[Any], Refusal | None]
 ) -> Callable[[Any], None] | None:
     """Take the parts with an error out of a message. If there are some, return the function that adds their results to the answer."""
     kept, refused = [], []
@@ -119,6 +150,7 @@ def remove_parts(
         if refusal is None:
             kept.append(part)
         else:
+            check.count_refused(part, shape[1:])
             refused.append((part, refusal))
     if not refused:
         return None

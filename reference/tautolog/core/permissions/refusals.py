@@ -139,10 +139,16 @@ def refuse(answer: Any, asked: Any, shape: Shape, refusal: Refusal) -> None:
             answer.error_message = refusal.message
         elif field in _UNKNOWN:
             setattr(answer, field, -1)
-    if shape:
-        joined = _JOINED.get(type(asked).__name__)
-        for part in joined(asked) if joined else getattr(asked, shape[0][0]) or ():
-            add_result(answer, part, shape, refusal)
+    for part in parts_of(asked, shape):
+        add_result(answer, part, shape, refusal)
+
+
+def parts_of(asked: Any, shape: Shape) -> list[Any]:
+    """Return the parts of a request, or of one of its parts, that have results of their own."""
+    if not shape:
+        return []
+    joined = _JOINED.get(type(asked).__name__)
+    return joined(asked) if joined else getattr(asked, shape[0][0]) or []
 
 
 def add_result(answer: Any, part: Any, shape: Shape, refusal: Refusal) -> None:

@@ -146,6 +146,7 @@ def _skipped_topics(check: Check, answer: Any) -> None:
     begin = "" if check.body.cursor is None else check.body.cursor.topic_name
     for name in sorted({topic.name for topic in check.body.topics} - {topic.name for topic in answer.topics}):
         if name >= begin and (refusal := check.lacks(DESCRIBE, TOPIC, name)):
+            check.count_refused(name)
             add_result(answer, name, check.shape, refusal)
 
 
@@ -247,7 +248,7 @@ def _offsets_of_groups(check: Check) -> None:
 def _offsets_of_group(check: Check, group: Any, shape: Shape) -> Callable[[Any], None] | None:
     if group.topics is None:
         return partial(_hide, check, TOPIC, "topics")
-    return remove_parts(group, shape, partial(check.lacks, DESCRIBE, TOPIC))
+    return remove_parts(check, group, shape, partial(check.lacks, DESCRIBE, TOPIC))
 
 
 # -- transactions
@@ -268,6 +269,7 @@ def _add_partitions(check: Check) -> None:
     internal = Refusal(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
     refusals = [check.lacks(WRITE, TOPIC, topic) or (internal if topic.name in INTERNAL else None) for topic in topics]
     if any(refusals):
+        check.count_refused(check.body, check.shape)
         answer = empty_answer(check.body)
         for topic, refusal in zip(topics, refusals, strict=True):
             add_result(answer, topic, check.shape, refusal or Refusal(ErrorCode.OPERATION_NOT_ATTEMPTED))
