@@ -131,6 +131,9 @@ OTHERS: dict[str, list[Other]] = {
         Other("Rare attributes in a subject", "have a name, such as `emailAddress=`", "have a number and a hex value"),
     ],
     "Permissions and limits": [
+        Other(
+            "A request beyond one of the [limits](limits.md)", "refused as that page says", "has other limits, or none"
+        ),
         Other("A permission ends while a fetch waits", "TOPIC_AUTHORIZATION_FAILED", "this fetch still gets records"),
         Other("A peer without ClusterAction on the listener for nodes", "closes the connection", "checks each request"),
         Other("A connection above `max.connections` or a creation rate", "is closed", "has to wait"),
@@ -216,6 +219,11 @@ OTHERS: dict[str, list[Other]] = {
         ),
     ],
     "Administration": [
+        Other(
+            "A request of a node with a quorum epoch of 2^30 or more that is not the next one",
+            "INVALID_REQUEST",
+            "has no such limit",
+        ),
         Other("CreatePartitions with more than 10,000 partitions", "POLICY_VIOLATION", "does not answer for minutes"),
         Other("Metadata 12-13 for a topic without name and id", "INVALID_REQUEST", "UNKNOWN_SERVER_ERROR"),
         Other("AlterConfigs names a resource twice", "INVALID_REQUEST", "never answers"),

@@ -330,6 +330,6 @@ def test_late_answer_to_a_proposal_does_not_make_a_deleted_replica_a_leader():
     leader.broker.replicas._update = lambda *_: None  # a snapshot has only the deletion, and not the new state
     follower.start()
     assert world.run(6000, lambda: late)
-    leader.step(lambda _: leader.broker.replicas._delete("orders", 0))
+    leader.step(lambda _: leader.broker.replicas._delete(leader.broker.image.topics["orders"], 0))
     leader.step(lambda _: answered(*late[0]))
     assert not partition.leads

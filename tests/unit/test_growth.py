@@ -1,0 +1,45 @@
+"""The scenarios of `benchmarks/growth.py`, with counts of calls in place of times.
+
+The sizes and the budget of a step are a twentieth of the real ones. So the same work needs about the same number of slices.
+"""
+
+import pytest
+from benchmarks.growth_scenarios import SCENARIOS, run
+from benchmarks.growth_scenarios.meter import CallCounter
+
+from tautolog.core import slices
+
+SCALE = 20
+MOST_GROWTH = 13
+LONGEST_STEP = 25_000
+"""In calls. About 300,000 calls take 100 ms. This is a twentieth of it, and the part of a step that does not shrink with the size."""
+
+NOT_LINEAR = {
+    "partitions": {"compact", "delete"},
+    "topics": {"compact", "delete"},
+    "share-records": {"use", "delete"},
+}
+"""Scenario -> the phases that miss the goal for growth."""
+LONG_STEPS = {
+    "partitions": {"load", "compact", "expire"},
+    "topics": {"create", "load", "compact", "expire"},
+    "groups": {"hand over", "expire", "delete"},
+    "consumer-members": {"hand over"},
+    "offsets": {"hand over", "compact", "expire", "delete"},
+    "producer-ids": {"load"},
+    "aborted-transactions": {"load", "compact", "expire"},
+    "compacted-keys": {"compact", "expire"},
+    "acls": {"create", "load"},
+}
+"""Scenario -> the phases that miss the goal for the longest step."""
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_work_grows_linearly_and_no_step_is_long(name, monkeypatch):
+    monkeypatch.setattr(slices, "BUDGET", slices.BUDGET // SCALE)
+    scenario = SCENARIOS[name]
+    size = max(scenario.usual // SCALE, 5)
+    usual, large = run(scenario, size, CallCounter()), run(scenario, 10 * size, CallCounter())
+    growth = {phase: cost.total / usual[phase].total for phase, cost in large.items()}
+    assert {phase for phase in growth if growth[phase] > MOST_GROWTH} <= NOT_LINEAR.get(name, set()), growth
+    assert {phase for phase, cost in large.items() if cost.longest > LONGEST_STEP} <= LONG_STEPS.get(name, set()), large
