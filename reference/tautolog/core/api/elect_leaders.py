@@ -35,10 +35,9 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
     else:
         asked = [(topic.topic, topic.partitions) for topic in body.topic_partitions]
     too_many = body.topic_partitions is not None and sum(len(indexes) for _, indexes in asked) > MAX_RECORDS
+    refused = TOO_MANY_RECORDS if too_many else None
     if kind not in {PREFERRED, UNCLEAN}:
         refused = Refusal(ErrorCode.INVALID_REQUEST, f"There is no election type {kind}")
-    else:
-        refused = TOO_MANY_RECORDS if too_many else None
     if too_many and request.version >= 1:  # version 0 has no error code for the whole request
         asked = []
     found = [[refused or _place(broker, name, index) for index in indexes] for name, indexes in asked]
