@@ -106,6 +106,12 @@ DIFFERENCES: list[Difference] = [
 
 OTHERS: dict[str, list[Other]] = {
     "Records": [
+        Other(
+            "A compressed batch above 8 KiB with a plausible header",
+            "stored without reading its records",
+            "reads all records",
+        ),
+        Other("`flush.ms` without `log.flush.scheduler.interval.ms`", "works", "needs both"),
         Other("Records inside a compressed batch", "are validated if the topic is compacted", "are always validated"),
         Other("`max.decompressed.message.bytes`", "limits new records", "also stops compaction and searches by time"),
         Other("Produce without records (null)", "INVALID_RECORD", "never answers"),
