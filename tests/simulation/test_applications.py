@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
+import re
 import socket
 import sys
 import threading
@@ -18,6 +20,7 @@ import uvloop
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from faststream import FastStream
 from faststream.kafka import KafkaBroker
+from kafka import KafkaProducer
 
 from tautolog.testing import assert_holds
 from tautolog.testing.exploring import Explorer
@@ -234,6 +237,38 @@ def test_what_cannot_be_simulated_names_the_fixture_over_tcp(failure, what):
     found = failure(test)
     assert f"\n{what}" in found
     assert INSTEAD in found
+    assert re.search(r"(It is used in|The library \w+ does this for) \S*test_applications.py:\d+: \S", found)
+
+
+def test_refusal_names_the_library_and_the_line_of_the_test(failure):
+    async def test(world):
+        KafkaProducer(bootstrap_servers=(await world.kafka()).bootstrap)
+
+    line = test.__code__.co_firstlineno + 1
+    assert re.search(rf"The library kafka does this for \S+\.py:{line}: KafkaProducer\(bootstrap", failure(test))
+
+
+async def import_worker():
+    del sys.modules["tautolog.worker"]
+    importlib.import_module("tautolog.worker")
+
+
+@pytest.mark.parametrize("place", ["world", "test", "program"])
+def test_missing_extra_is_one_sentence(failure, tmp_path, place):
+    importlib.import_module("tautolog.worker")
+
+    async def test(world):
+        sys.modules.update(fakeredis=None, aiokafka=None)  # the run has a process of its own
+        sys.modules.pop("tautolog.testing.redis")
+        if place == "program":
+            world.host("service").run(import_worker)
+            await asyncio.sleep(10)
+        else:
+            await (world.redis() if place == "world" else import_worker())
+
+    extra = "testing" if place == "world" else "worker"
+    assert re.fullmatch(rf".* needs .*: run pip install 'tautolog\[{extra}\]'\.", failure(test))
+    assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.parametrize("library", ["redis", "httpx"])

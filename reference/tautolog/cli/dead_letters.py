@@ -7,121 +7,41 @@ times. The dead letter stays in its topic.
 
 from __future__ import annotations
 
-import base64
 import json
-import re
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING, Any, Final
-from uuid import UUID
+from typing import Any, Final
 
 import click
-from attrs import frozen
+from attrs import field, frozen
 
-from tautolog.cli import nulls, positions, printing, records
+from tautolog.cli import positions, printing
+from tautolog.cli.dead_letter import DeadLetter
 from tautolog.cli.errors import Usage
-from tautolog.cli.produce import Sender
-from tautolog.cli.remote import Cluster, Failed, cluster_options, with_retries
+from tautolog.cli.reading.fetching import Fetcher, Gaps
+from tautolog.cli.reading.link import CHANGE_MS, connect
+from tautolog.cli.redriving import Redrive, Refused, Sources, send_back
+from tautolog.cli.remote import Cluster, Failed, cluster_options
 from tautolog.cli.topic import HELP
 
-if TYPE_CHECKING:
-    from kafka import KafkaConsumer, KafkaProducer, TopicPartition
-
-ABOUT: Final = "__dlq.errors."
-ID: Final = "tautolog.id"
-REDRIVEN: Final = "tautolog.redriven"
-"""The header that marks a redriven message: its value is the place of the dead letter."""
 COLUMNS: Final = ("partition", "offset", "source", "group", "attempts", "key", "reason")
-POLL_MS: Final = 500
-NUMBER: Final = re.compile(r"\d{1,19}")
-
-
-@frozen
-class DeadLetter:
-    """A record of a dead-letter topic, with the data from its headers."""
-
-    record: Any
-    source: str
-    partition: int
-    offset: int
-    group: str
-    attempts: int | None
-    reason: str
-    id: str | None
-
-    @classmethod
-    def of(cls, record: Any) -> DeadLetter | None:
-        """Read the headers. Return None if they do not name the source of the record."""
-        found = {name: (value or b"").decode(errors="replace") for name, value in record.headers}
-        partition, offset = found.get(f"{ABOUT}partition", ""), found.get(f"{ABOUT}offset", "")
-        if not found.get(f"{ABOUT}topic") or not NUMBER.fullmatch(partition) or not NUMBER.fullmatch(offset):
-            return None
-        count = found.get(f"{ABOUT}delivery.count", "")
-        return cls(
-            record,
-            source=found[f"{ABOUT}topic"],
-            partition=int(partition),
-            offset=int(offset),
-            group=found.get(f"{ABOUT}group", ""),
-            attempts=int(count) if NUMBER.fullmatch(count) else None,
-            reason=found.get(f"{ABOUT}message", ""),
-            id=found.get(ID),
-        )
-
-    @property
-    def place(self) -> str:
-        """The place of the dead letter."""
-        return f"{self.record.topic}:{self.record.partition}:{self.record.offset}"
-
-    @property
-    def problem(self) -> str | None:
-        """The reason why it cannot be redriven. The dead letter of a share group can have only headers."""
-        if (self.id, self.record.key, self.record.value) != (None, None, None):
-            return None
-        source = f"{self.source}:{self.partition}:{self.offset}"
-        return f"{self.place} is not sent, because it has no copy of its message; read it at {source}"
-
-    def row(self) -> tuple[Any, ...]:
-        """The row of the list."""
-        key = None if self.record.key is None else self.record.key.decode(errors="replace")
-        source = f"{self.source}:{self.partition}:{self.offset}"
-        return (self.record.partition, self.record.offset, source, self.group, self.attempts, key, self.reason)
-
-    def field(self, name: str) -> str:
-        """Return the value of a field for `--filter`."""
-        if name == "key":
-            return (self.record.key or b"").decode(errors="replace")
-        about = {"topic": self.source, "group": self.group, "reason": self.reason}
-        headers = {header: (value or b"").decode(errors="replace") for header, value in self.record.headers}
-        return {**headers, **about}.get(name, "")
-
-    def document(self) -> dict[str, Any]:
-        """The record as in `consume --json`, with the data from its headers."""
-        source = {"topic": self.source, "partition": self.partition, "offset": self.offset}
-        about = {"source": source, "group": self.group, "attempts": self.attempts, "reason": self.reason, "id": self.id}
-        return {**json.loads(records.to_json(self.record)), **about}
-
-    def headers(self, topic_id: str) -> list[tuple[str, bytes | None]]:
-        """The headers of the redriven message: its original headers, its id, and `REDRIVEN`."""
-        ours = (ID, REDRIVEN)
-        own = [(name, value) for name, value in self.record.headers if name not in ours and not name.startswith(ABOUT)]
-        identity = self.id or f"{topic_id}:{self.partition}:{self.offset}"
-        return [*own, (ID, identity.encode()), (REDRIVEN, self.place.encode())]
 
 
 def selection(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options that select dead letters. The command gets them as one `selected` argument."""
 
-    def wrapped(*args: Any, offset: int | None, partition: int | None, filters: tuple[str, ...], **kwargs: Any) -> Any:
+    def wrapped(*args: Any, offset: int | None, partition: int | None, filters: tuple[str, ...], **kwargs: Any) -> None:
         wanted = {}
         for text in filters:
             name, equals, pattern = text.partition("=")
             if not equals:
                 raise Usage(f"--filter {text!r} is not FIELD=PATTERN")
             wanted[name] = pattern
-        return command(*args, selected=Selection(offset, partition, wanted), **kwargs)
+        selected = Selection(offset, partition, wanted)
+        command(*args, selected=selected, **kwargs)
+        selected.gaps.fail_if_any()
 
     wrapped.__doc__ = command.__doc__
     wrapped.__name__ = command.__name__
@@ -149,12 +69,13 @@ class Selection:
     offset: int | None
     partition: int | None
     filters: dict[str, str]
+    gaps: Gaps = field(factory=Gaps)
 
     def read(self, cluster: Cluster, topic: str) -> Iterator[DeadLetter]:
-        """Yield the selected dead letters up to the current end of the topic."""
-        from kafka import TopicPartition
-
+        """Return the selected dead letters up to the current end of the topic."""
         with cluster.admin() as admin:
+            from kafka import TopicPartition
+
             wanted = () if self.partition is None else (self.partition,)
             places = [
                 TopicPartition(topic, number) for number in positions.partitions_of(admin, cluster, topic, wanted)
@@ -167,9 +88,15 @@ class Selection:
             if len(places) > 1:
                 raise Usage(f"{len(places)} partitions of {topic} have an offset {self.offset}: give --partition, too")
             starts, ends = {places[0]: self.offset}, {places[0]: self.offset + 1}
+        return self._between(cluster, topic, positions.by_index(starts), positions.by_index(ends))
+
+    def _between(
+        self, cluster: Cluster, topic: str, starts: dict[int, int], ends: dict[int, int]
+    ) -> Iterator[DeadLetter]:
         foreign = 0
-        with cluster.consumer(isolation_level="read_committed") as consumer:
-            for record in _records(consumer, starts, ends):
+        with connect(cluster, CHANGE_MS) as link:
+            fetcher = Fetcher(link, topic, ends, committed=True, unreadable=self.gaps.report)
+            for record in fetcher.read(starts):
                 letter = DeadLetter.of(record)
                 if letter is None:
                     foreign += 1
@@ -179,20 +106,6 @@ class Selection:
             printing.problem(
                 f"left out {printing.count(foreign, 'record')} of {topic} without the headers of a dead letter"
             )
-
-
-def _records(
-    consumer: KafkaConsumer, starts: dict[TopicPartition, int], ends: dict[TopicPartition, int]
-) -> Iterator[Any]:
-    """Yield the records of each partition from its start to its end."""
-    left = {place for place, end in ends.items() if starts[place] < end}
-    consumer.assign(left)
-    for place in left:
-        consumer.seek(place, starts[place])
-    while left:
-        for place, batch in consumer.poll(timeout_ms=POLL_MS).items():
-            yield from (record for record in batch if record.offset < ends[place])
-        left = {place for place in left if consumer.position(place) < ends[place]}
 
 
 @click.group("dead-letters", context_settings=HELP)
@@ -236,6 +149,13 @@ def show(topic: str, *, cluster: Cluster, selected: Selection, as_json: bool) ->
 @selection
 @click.option("--all", "everything", is_flag=True, help="Redrive every dead letter in TOPIC.")
 @click.option("--rate", type=click.FloatRange(0, min_open=True), metavar="N", help="Send at most N messages a second.")
+@click.option(
+    "--allow-topic",
+    "allowed",
+    metavar="SOURCE",
+    multiple=True,
+    help="Believe the dead letters that name this source topic, also if nothing else confirms them. Repeatable.",
+)
 @click.option("--dry-run", is_flag=True, help="Print what would be sent, and send nothing.")
 @cluster_options
 def redrive(
@@ -246,82 +166,57 @@ def redrive(
     as_json: bool,
     everything: bool,
     rate: float | None,
+    allowed: tuple[str, ...],
     dry_run: bool,
 ) -> None:
     """Send dead letters of TOPIC back to their source topics.
 
     Each keeps its id: a worker processes it once, however often it is redriven.
+
+    Any producer of TOPIC can name any source in a header. So a dead letter is sent only if TOPIC is SOURCE.dead, if the cluster
+    confirms it, or with --allow-topic.
     """
     if everything == (selected.offset is not None or bool(selected.filters)):
         raise Usage("say which dead letters to redrive: give --offset or --filter, or else --all")
-    found = _with_message(selected.read(cluster, topic))
-    if dry_run:
-        for letter in found:
-            if as_json:
-                printing.json_line(letter.document())
-            else:
-                printing.line(f"{letter.place} would go to {letter.source}:{letter.partition}")
-        return
-    sent = send_back(
-        cluster, _at_rate(found, rate), (lambda letter: printing.json_line(letter.document())) if as_json else None
-    )
-    if not as_json:
-        for name, number in sent.items():
-            printing.line(f"redrove {printing.count(number, 'message')} to {name}")
-        if not sent:
-            printing.line(f"{topic} has no such dead letter")
+    refused: list[str] = []
+    letters = selected.read(cluster, topic)
+    with connect(cluster, CHANGE_MS) as link:
+        found = _checked(letters, Sources(link, allowed), refused)
+        if dry_run:
+            for one in found:
+                if as_json:
+                    printing.json_line(one.letter.document())
+                else:
+                    printing.line(f"{one.letter.place} would go to {one.letter.source}:{one.letter.partition}")
+        elif as_json:
+            send_back(cluster, _at_rate(found, rate), lambda letter: printing.json_line(letter.document()))
+        else:
+            sent = send_back(cluster, _at_rate(found, rate))
+            for name, number in sent.items():
+                printing.line(f"redrove {printing.count(number, 'message')} to {name}")
+            if not sent and not refused:
+                printing.line(f"{topic} has no such dead letter")
+    if refused:
+        raise Failed(f"{printing.count(len(refused), 'dead letter')} of {topic} cannot be redriven")
 
 
-def send_back(
-    cluster: Cluster, letters: Iterable[DeadLetter], each: Callable[[DeadLetter], None] | None = None
-) -> dict[str, int]:
-    """Redrive dead letters, and call `each` for them. Return the number of acknowledged messages for each source topic."""
-    sources: dict[str, _Source] = {}
-    with cluster.producer(
-        acks="all", enable_idempotence=True, linger_ms=5, value_serializer=nulls.serializer()
-    ) as producer:
-        for letter in letters:
-            if letter.source not in sources:
-                sources[letter.source] = _Source(cluster, producer, letter.source)
-            sources[letter.source].send(letter)
-            if each is not None:
-                each(letter)
-        for source in sources.values():
-            source.sender.finish()
-    return {name: source.sender.done for name, source in sources.items()}
-
-
-def _with_message(letters: Iterator[DeadLetter]) -> Iterator[DeadLetter]:
-    """Leave out the dead letters of share groups that have only headers."""
+def _checked(letters: Iterator[DeadLetter], sources: Sources, refused: list[str]) -> Iterator[Redrive]:
+    """Leave out the dead letters that cannot be sent, and say why. One of them must not hold back the others."""
     for letter in letters:
         if letter.problem:
             printing.line(letter.problem, err=True)
-        else:
-            yield letter
+            continue
+        try:
+            yield sources.check(letter)
+        except Refused as error:
+            printing.problem(error.message)
+            refused.append(letter.place)
 
 
-def _at_rate(letters: Iterator[DeadLetter], rate: float | None) -> Iterator[DeadLetter]:
+def _at_rate(letters: Iterator[Redrive], rate: float | None) -> Iterator[Redrive]:
     """Yield at most `rate` dead letters per second."""
     begin, pause = time.monotonic(), threading.Event()
     for number, letter in enumerate(letters):
         if rate:
             pause.wait(max(0.0, begin + number / rate - time.monotonic()))
         yield letter
-
-
-class _Source:
-    """The source topic of dead letters, to which they are sent back."""
-
-    def __init__(self, cluster: Cluster, producer: KafkaProducer, topic: str) -> None:
-        with cluster.admin() as admin:
-            self._partitions = positions.partitions_of(admin, cluster, topic)
-            (found,) = with_retries(lambda: admin.describe_topics([topic]))
-        topic_id = found.get("topic_id")
-        self._id = base64.urlsafe_b64encode(UUID(str(topic_id)).bytes).decode().rstrip("=") if topic_id else topic
-        self.sender = Sender(producer, cluster, topic)
-
-    def send(self, letter: DeadLetter) -> None:
-        """Send a dead letter to its source partition. If that no longer exists, the key decides the partition."""
-        partition = letter.partition if letter.partition in self._partitions else None
-        record = letter.record
-        self.sender.send(records.Outgoing(record.key, record.value, letter.headers(self._id), partition))

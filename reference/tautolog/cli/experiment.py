@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from tautolog.cli import printing
+from tautolog.cli import client_library, printing
 from tautolog.cli.errors import BUG, Usage
 
 if TYPE_CHECKING:
@@ -61,12 +61,19 @@ def experiment(*, name: str, chosen: tuple[str, ...], seed: int, tcp: bool, html
     'systems' starts real servers. The others run in the simulator: the same seed always gives the same result. 'any' in the table:
     the setting does not change the result.
     """  # noqa: D301  # click keeps the lines of a paragraph that begins with this character
-    from tautolog.experiments.catalog import EXPERIMENTS, WITH_PROCESSES
+    from tautolog.experiments.catalog import EXPERIMENTS
     from tautolog.experiments.experiment import Impossible
 
     if name not in EXPERIMENTS:
         raise Usage(f"{name}: there is no such experiment; choose one of {', '.join(EXPERIMENTS)}")
-    found = (WITH_PROCESSES if tcp else EXPERIMENTS)[name]
+    found = EXPERIMENTS[name]
+    if tcp and found.measure_all is None:
+        client_library.require()
+        try:
+            from tautolog.experiments.catalog import WITH_PROCESSES
+        except ModuleNotFoundError as error:
+            raise Usage(f"--tcp needs {error.name}: run pip install 'tautolog[worker]'") from None
+        found = WITH_PROCESSES[name]
     simulated = found.measure_all is None
     if not simulated and click.get_current_context().get_parameter_source("seed") is not ParameterSource.DEFAULT:
         raise Usage(f"--seed {seed}: real processes have no seed; leave out --seed{' or --tcp' if tcp else ''}")

@@ -80,6 +80,7 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     def wrapped(
         *args: Any, bootstrap: str, command_config: Path | None, properties: tuple[str, ...], **kwargs: Any
     ) -> Any:
+        _check_texts(click.get_current_context())
         from_file = client_config.read(command_config)
         configured = from_file.pop("bootstrap.servers", bootstrap)
         if click.get_current_context().get_parameter_source("bootstrap") is click.core.ParameterSource.DEFAULT:
@@ -106,6 +107,16 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
         help="Set a client config, by its name in Kafka, such as security.protocol=SASL_SSL. Repeatable.",
     )
     return named(command_config_option(more(wrapped)))
+
+
+def _check_texts(context: click.Context) -> None:
+    """Refuse an argument that no request can carry. kafka-python would wait for ever for the answer."""
+    for parameter in context.command.params:
+        given = context.params.get(parameter.name or "")
+        if parameter.type is click.STRING:
+            for text in given if isinstance(given, tuple) else [given]:
+                if isinstance(text, str) and text.encode(errors="replace").decode() != text:
+                    raise Usage(f"{text} is not valid UTF-8")
 
 
 def pairs(texts: tuple[str, ...], option: str) -> dict[str, str]:
@@ -200,8 +211,6 @@ class Cluster:
             raise Failed(f"{error.args[0] if error.args else error}: run pip install 'tautolog[codecs]'") from None
         except KafkaError as error:
             raise Failed(f"{self} cannot be used: {error}") from None
-        except UnicodeEncodeError as error:
-            raise Usage(f"{error.object} is not valid UTF-8") from None
 
     def first_connection(self, answer_ms: int) -> tuple[tuple[str, int], Connection]:
         """Return a bootstrap address that answers, and a connection to it."""

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import attrs
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
-from kafka.admin import KafkaAdminClient, NewTopic
+from kafka.admin import KafkaAdminClient
 from kafka.errors import KafkaError
 
 from tautolog.campaign.demo.broker import Brokers
@@ -126,14 +126,13 @@ def _run(brokers: Brokers, combinations: Sequence[Settings]) -> list[Row]:
 def _create(bootstrap: str, topics: Sequence[str], combinations: Sequence[Settings]) -> None:
     admin = KafkaAdminClient(bootstrap_servers=bootstrap, **PATIENT)
     admin.create_topics(
-        [
-            NewTopic(
-                name=topic,
-                replica_assignments={0: [VICTIM, 1, 3][: settings[REPLICAS]]},
-                topic_configs={name: spelled(settings[name]) for name in (MIN_INSYNC, UNCLEAN)},
-            )
+        {
+            topic: {
+                "assignments": {0: [VICTIM, 1, 3][: settings[REPLICAS]]},
+                "configs": {name: spelled(settings[name]) for name in (MIN_INSYNC, UNCLEAN)},
+            }
             for topic, settings in zip(topics, combinations, strict=True)
-        ]
+        }
     )
     admin.close()
 

@@ -20,7 +20,7 @@ from typing import Final
 
 import attrs
 from kafka import KafkaProducer
-from kafka.admin import KafkaAdminClient, NewTopic
+from kafka.admin import KafkaAdminClient
 
 from tautolog.campaign.demo.broker import Brokers
 from tautolog.campaign.live.clients import PATIENT, silence_client_log
@@ -54,7 +54,7 @@ class Trial:
         self.history = folder / "history.jsonl"
         self.finished = False
         self._admin = KafkaAdminClient(bootstrap_servers=bootstrap, **PATIENT)
-        self._admin.create_topics([NewTopic(name=TOPIC, num_partitions=settings[PARTITIONS], replication_factor=1)])
+        self._admin.create_topics({TOPIC: {"num_partitions": settings[PARTITIONS], "replication_factor": 1}})
         self._producer = KafkaProducer(bootstrap_servers=bootstrap, **PATIENT)
         self._created_s = time.monotonic()
         self._begin_s: float | None = None

@@ -4,14 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tautolog.experiments import (
-    broker_crash,
-    broker_crash_tcp,
-    burst,
-    burst_tcp,
-    cut_off_consumer,
-    cut_off_consumer_tcp,
-)
+from tautolog.experiments import broker_crash, burst, cut_off_consumer
 from tautolog.experiments.experiment import Experiment
 from tautolog.experiments.systems import comparison
 
@@ -20,12 +13,12 @@ EXPERIMENTS: Final[dict[str, Experiment]] = {
     for one in (broker_crash.EXPERIMENT, burst.EXPERIMENT, cut_off_consumer.EXPERIMENT, comparison.EXPERIMENT)
 }
 
-WITH_PROCESSES: Final[dict[str, Experiment]] = {
-    one.name: one
-    for one in (
-        broker_crash_tcp.EXPERIMENT,
-        burst_tcp.EXPERIMENT,
-        cut_off_consumer_tcp.EXPERIMENT,
-        comparison.EXPERIMENT,  # it has no simulated run
-    )
-}
+
+def __getattr__(name: str) -> dict[str, Experiment]:
+    """Load `WITH_PROCESSES` when it is used, because only these experiments need the client libraries."""
+    if name != "WITH_PROCESSES":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from tautolog.experiments import broker_crash_tcp, burst_tcp, cut_off_consumer_tcp  # noqa: PLC0415  # see above
+
+    modules = broker_crash_tcp, burst_tcp, cut_off_consumer_tcp, comparison  # the last one has no simulated run
+    return {module.EXPERIMENT.name: module.EXPERIMENT for module in modules}

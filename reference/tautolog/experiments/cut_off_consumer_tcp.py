@@ -18,7 +18,7 @@ from typing import Any, Final
 import attrs
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener
 from kafka import TopicPartition
-from kafka.admin import KafkaAdminClient, NewTopic
+from kafka.admin import KafkaAdminClient
 
 from tautolog.campaign.demo.broker import Brokers
 from tautolog.campaign.live.clients import PATIENT, silence_client_log
@@ -157,7 +157,7 @@ async def _run(bootstrap: str, proxy: Proxy, combinations: Sequence[Settings]) -
     admin = KafkaAdminClient(bootstrap_servers=bootstrap, **PATIENT)
     replicas = {trial.topic: [LEADING, COORDINATING, THIRD] for trial in trials}
     replicas["__consumer_offsets"] = [COORDINATING, LEADING, THIRD]
-    admin.create_topics([NewTopic(name=name, replica_assignments={0: found}) for name, found in replicas.items()])
+    admin.create_topics({name: {"assignments": {0: found}} for name, found in replicas.items()})
     producer = AIOKafkaProducer(bootstrap_servers=bootstrap)
     await producer.start()
 

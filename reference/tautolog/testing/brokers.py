@@ -15,11 +15,11 @@ from contextlib import suppress
 from datetime import datetime
 from itertools import count
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
-if TYPE_CHECKING:
-    from tautolog.testing.history import History, Place
-
+from tautolog.testing import recording
+from tautolog.testing.history import History, Place
+from tautolog.testing.last_read import Record, read_all
 
 LOG_LINES: Final = 50
 """How many lines of the log the report of a failed test has."""
@@ -95,6 +95,9 @@ class Kafka(Brokers):
         self._settings = settings(partitions, config or {})
         self._faulty = False
         """Whether a fault has struck these brokers."""
+        self._struck: list[tuple[str, list[int]]] = []
+        """The faults since the test began, for brokers that several tests use one after the other."""
+        self._earlier_history: History | None = None
         self._temporary = tempfile.TemporaryDirectory(prefix="tautolog-") if folder is None else None
         self._folder = Path(self._temporary.name) if self._temporary else folder or Path()
         self._log = self._folder / "broker.log"
@@ -108,6 +111,7 @@ class Kafka(Brokers):
     def __enter__(self) -> Self:
         """Start the brokers, and wait until they are ready."""
         __tracebackhide__ = True
+        recording.prepare()
         command = [sys.executable, "-P", "-m", "tautolog.testing.supervisor", str(self._folder)]
         with self._log.open("a", encoding="utf-8") as log:
             self._process = subprocess.Popen(  # noqa: S603  # a program of this package
@@ -138,12 +142,26 @@ class Kafka(Brokers):
         self.bootstrap = self._ask("start", len(self.numbers), self._settings)
         self._faulty = False
 
-    def topic(self, name: str, partitions: int | None = None, config: Mapping[str, object] | None = None) -> str:
-        """Return the real name of this test's own topic `name`. The first call creates the topic; `config` has its configs."""
+    def topic(
+        self,
+        name: str,
+        partitions: int | None = None,
+        config: Mapping[str, object] | None = None,
+        *,
+        exact: bool = False,
+    ) -> str:
+        """Return the real name of this test's own topic `name`. The first call creates the topic; `config` has its configs.
+
+        The real name ends in a number, so that a client that an earlier test has left running cannot write to it. With `exact`,
+        it is `name` itself, for an application that has the name in its code.
+        """
+        __tracebackhide__ = True
         if name not in self._topics:
-            real = f"{name}-{next(self._numbers)}"
+            real = name if exact else f"{name}-{next(self._numbers)}"
             self._ask("create_topic", real, partitions or -1, as_text(config or {}))
             self._topics[name] = real
+        if exact and self._topics[name] != name:
+            raise ValueError(f"topic {name} was created as {self._topics[name]}: give exact=True in the first call")
         return self._topics[name]
 
     def leader(self, topic: str, partition: int = 0) -> Brokers:
@@ -151,31 +169,33 @@ class Kafka(Brokers):
         leader: int = self._ask("leader", self._topics.get(topic, topic), partition)
         return self.brokers[leader - 1]
 
-    def records(self, topic: str) -> list[Any]:
-        """Read all records of a topic. Each has a `key`, a `value`, `headers`, its `partition` and its `offset`."""
-        from tautolog.testing.last_read import read_all  # noqa: PLC0415  # it needs a Kafka client
+    def records(self, topic: str, isolation_level: str = "read_uncommitted") -> list[Record]:
+        """Read all records of a topic. Each has a `key`, a `value`, `headers`, its `partition` and its `offset`.
 
+        A topic that does not exist has none, and is not created. `read_committed` leaves out aborted transactions, and stops at
+        the first open one.
+        """
+        __tracebackhide__ = True
+        if isolation_level not in {"read_uncommitted", "read_committed"}:
+            raise ValueError(f"isolation_level={isolation_level!r}: choose 'read_uncommitted' or 'read_committed'")
         real = self._topics.get(topic, topic)
-        return read_all(self.bootstrap, {(real, number): -1 for number in range(self._ask("partitions", real))})
+        places = [(real, number) for number in range(self._ask("partitions", real))]
+        return read_all(self._ask, places, committed=isolation_level == "read_committed")
 
     def history(self) -> History:
         """Begin to record what the Kafka clients of this process send and get. `assert_holds` checks it."""
         if self._history is None:
-            from tautolog.testing.history import History  # noqa: PLC0415  # only tests that record need it and the clients
-            from tautolog.testing.recording import histories, install  # noqa: PLC0415  # same
-
-            install()
+            recording.install()
             path = self._folder / f"history-{next(self._numbers)}.jsonl"
             self._history = History(path, self.bootstrap.split(","), self._read_all)
-            histories.add(self._history)
+            recording.histories.add(self._history)
         return self._history
 
     def _read_all(self, last: dict[Place, int]) -> list[Any]:
         """End all faults, and read everything."""
-        from tautolog.testing.last_read import read_all  # noqa: PLC0415  # see `history`
-
         self._ask("repair", self.numbers)
-        return read_all(self.bootstrap, last)
+        counts = {topic: self._ask("partitions", topic) for topic in dict.fromkeys(topic for topic, _ in last)}
+        return read_all(self._ask, [(topic, number) for topic, number in last if number < counts[topic]])
 
     # for the fixtures
 
@@ -201,6 +221,23 @@ class Kafka(Brokers):
         if not self._faulty:
             self._ask("clean")
 
+    def begin_shared_test(self) -> None:
+        """Note what the fixtures have done, because it lasts longer than the test."""
+        self._log_begin = self._log.stat().st_size
+        self._struck.clear()
+        self._earlier_history = self._history
+
+    def end_shared_test(self) -> None:
+        """End the faults and the history of the test. The data stays."""
+        if self._history is not None and self._history is not self._earlier_history:
+            self._history.recording = False
+            self._history = None
+        struck, self._struck = self._struck, []
+        if struck:
+            self._ask("repair", sorted({number for _, numbers in struck for number in numbers}))
+        if full := sorted({number for fault, numbers in struck if fault == "fill_disk" for number in numbers}):
+            self._ask("restart", full)
+
     def report(self) -> str:
         """Return the log since the test began."""
         with self._log.open(encoding="utf-8") as log:
@@ -218,6 +255,7 @@ class Kafka(Brokers):
         """Begin or end a fault."""
         __tracebackhide__ = True
         self._faulty = True
+        self._struck.append((fault, numbers))
         if self._history is not None:
             self._history.fault(fault, numbers)
         now = datetime.now().astimezone().strftime("%H:%M:%S.%f")[:-3]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 import signal
+from base64 import b64encode
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack
 from itertools import count
@@ -17,22 +18,32 @@ from tautolog.core.messages._base import Message
 from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tautolog.core.messages.delete_groups import DeleteGroupsRequest
 from tautolog.core.messages.delete_topics import DeleteTopicsRequest
+from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tautolog.core.messages.list_groups import ListGroupsRequest
+from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
 from tautolog.core.node import Call, Failure, Outcome
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.records.record import batch_records
 from tautolog.net.calls import Calls
 from tautolog.net.directory import fresh_id
 from tautolog.net.node import Fsync
 from tautolog.net.proxy import Proxy, reserve
 from tautolog.net.run import Options
 from tautolog.testing.broker_process import BrokerError, BrokerProcess
+from tautolog.wire import fetched
 
+FETCH: Final = (1, (4, 12))
+LIST_OFFSETS: Final = (2, (5, 7))
 METADATA: Final = (3, (4, 8))
 CREATE_TOPICS: Final = (19, (5, 7))
 DELETE_TOPICS: Final = (20, (1, 5))
 LIST_GROUPS: Final = (16, (0, 4))
 DELETE_GROUPS: Final = (42, (0, 2))
 """API keys, and the versions that the requests here can have."""
+CONSUMER, ANY_REPLICA = -1, -2
+"""The replica ids in a request for offsets. The second one gets the end of the log."""
+LATEST, EARLIEST = -1, -2
 TIMEOUT_MS: Final = 30_000
 LEADER_S: Final = 60.0
 """How long a partition may have no leader."""
@@ -167,8 +178,58 @@ class Cluster:
         return await self._until_led(topic, partition)
 
     async def partitions(self, topic: str) -> int:
-        """Return how many partitions a topic has."""
-        return len((await self._topics(topic))[0].partitions)
+        """Return how many partitions a topic has, or 0 if it does not exist. One broker may hear of a new topic before another."""
+        found = [(await self._topics(topic, number, create=False))[0] for number in [None, *self._answering()[1:]]]
+        if found[0].error_code == ErrorCode.INVALID_TOPIC_EXCEPTION:
+            raise BrokerError(f"{topic!r} is no valid name for a topic")
+        return max(len(one.partitions) for one in found)
+
+    async def offsets(self, topic: str, partition: int, committed: bool) -> list[int] | None:  # noqa: FBT001  # a command is a list
+        """Return the first offset, the end that a consumer sees, and the end of the log. None means: ask again."""
+        found = []
+        for replica, timestamp in ((CONSUMER, EARLIEST), (CONSUMER, LATEST), (ANY_REPLICA, LATEST)):
+            wanted = ListOffsetsTopic(topic, [ListOffsetsPartition(partition, -1, timestamp)])
+            body = ListOffsetsRequest(replica, committed and replica == CONSUMER, [wanted])
+            answer = await self._ask_leader(topic, partition, LIST_OFFSETS, body)
+            if answer is None or answer.topics[0].partitions[0].error_code:
+                return None
+            found.append(answer.topics[0].partitions[0].offset)
+        return found
+
+    async def fetch(self, topic: str, partition: int, start: int, end: int, committed: bool) -> list[Any] | None:  # noqa: FBT001  # same
+        """Return the offset for the next call, and some records between `start` and `end`. None means: ask again."""
+        wanted = FetchTopic(
+            topic, partitions=[FetchPartition(partition, fetch_offset=start, partition_max_bytes=1 << 20)]
+        )
+        answer = await self._ask_leader(
+            topic, partition, FETCH, FetchRequest(isolation_level=committed, topics=[wanted])
+        )
+        if answer is None or not answer.responses:
+            return None
+        data = answer.responses[0].partitions[0]
+        if (
+            data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+        ):  # retention has deleted records, or a new leader lacks some
+            now = await self.offsets(topic, partition, committed)
+            return now and [now[0] if start < now[0] else end, []]
+        following, rows = start, []
+        try:
+            for batch, visible in fetched.batches(data):
+                following = batch.next_offset
+                for record in batch_records(data.records, batch) if visible else ():
+                    if start <= record.offset < end:
+                        times = record.timestamp, int(batch.log_append_time)
+                        content = _text(record.key), _text(record.value), [(n, _text(v)) for n, v in record.headers]
+                        rows.append([batch.leader_epoch, record.offset, *times, *content])
+        except RecordsError as error:
+            raise BrokerError(f"partition {partition} of {topic} cannot be read: {error}") from None
+        return [following, rows] if following > start else None
+
+    async def _ask_leader(self, topic: str, partition: int, api: tuple[int, tuple[int, int]], body: Message) -> Any:
+        """Return the answer of the leader of a partition, or None if no broker that runs is known to lead it."""
+        (found,) = await self._topics(topic, create=False)
+        leader = next((one.leader_id for one in found.partitions if one.partition_index == partition), None)
+        return await self._ask(api, body, leader) if leader in self._answering() else None
 
     async def clean(self) -> None:
         """Delete all topics of clients, and all groups without members."""
@@ -195,10 +256,13 @@ class Cluster:
             await asyncio.sleep(POLL_S)
         raise BrokerError(f"partition {partition} of {topic} had no leader for {LEADER_S:g} s")
 
-    async def _topics(self, name: str | None, asked: int | None = None) -> list[MetadataResponseTopic]:
-        """Describe one topic, or all. As with every client, a topic that does not exist is created."""
+    async def _topics(
+        self, name: str | None, asked: int | None = None, *, create: bool = True
+    ) -> list[MetadataResponseTopic]:
+        """Describe one topic, or all. With `create`, a topic that does not exist is created, as for every client."""
         wanted = None if name is None else [MetadataRequestTopic(name=name)]
-        topics: list[MetadataResponseTopic] = (await self._ask(METADATA, MetadataRequest(wanted), asked)).topics
+        body = MetadataRequest(wanted, allow_auto_topic_creation=create)
+        topics: list[MetadataResponseTopic] = (await self._ask(METADATA, body, asked)).topics
         return topics
 
     def _answering(self) -> list[int]:
@@ -217,3 +281,7 @@ class Cluster:
         if isinstance(result, Failure):
             raise BrokerError(f"broker {asked or answering[0]} does not answer: {result}")
         return result.message
+
+
+def _text(data: bytes | None) -> str | None:
+    return None if data is None else b64encode(data).decode()

@@ -18,9 +18,10 @@ from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan
 from tautolog.sim.shrinking import shrink
 from tautolog.sim.world import World
+from tautolog.testing import recording
 from tautolog.testing.forks import RunDied, run_all
 from tautolog.testing.run import Result, Settings, Test, run
-from tautolog.testing.unsupported import CannotSimulate, load_compiled
+from tautolog.testing.unsupported import CannotSimulate, MissingExtra, load_compiled
 from tautolog.wire.codec import compile_all
 
 FOLDER: Final = ".tautolog"
@@ -63,6 +64,7 @@ class Explorer:
         self._place = place
         self._root = root
         load_compiled()
+        recording.prepare()
         _load_broker()
 
     def explore(self) -> Report:
@@ -82,7 +84,9 @@ class Explorer:
         [(result, output)] = self.runs([(plan.seed, plan.faults)])
         report = Report()
         report.add(result)
-        if result.error:
+        if result.error.startswith(MissingExtra.__name__):
+            report.failure = result.text
+        elif result.error:
             same = (
                 "the same run as before"
                 if result.digest == plan.digest
@@ -124,6 +128,8 @@ class Explorer:
 
     def _failed(self, first: Result, output: str) -> str:
         """Shrink the faults, save the plan, and describe the failure."""
+        if first.error.startswith(MissingExtra.__name__):
+            return first.text
         last = (first, output)
         faults = tuple(Fault(**{**fault, "target": tuple(fault["target"])}) for fault in first.faults)
         plan = Plan(first.seed, faults, workload={"test": self._place})

@@ -11,6 +11,7 @@ from tautolog.sim.machine import Machine, Process, State
 from tautolog.sim.scheduler import MILLISECOND, SECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
+from tautolog.testing.unsupported import missing_extra
 
 Main = Callable[[], Coroutine[Any, Any, Any]]
 
@@ -65,6 +66,8 @@ class Program(Process):
             if self._starts_again:
                 self.start()
             return
+        if missing := missing_extra(self._error(main)):  # it would fail in the same way after each start
+            self.world.fail(missing)
         run = self.runs
 
         def again(_: None) -> None:

@@ -1,44 +1,95 @@
-"""Reads partitions from the beginning to the end, so that the checkers find lost records."""
+"""Reads partitions from the beginning to the end, for `Kafka.records` and for the checkers that find lost records.
+
+The supervisor sends the requests, so the process of the tests needs no client library. It never waits: all waiting is done here,
+so that another thread of a test can end a fault in the meantime.
+"""
 
 from __future__ import annotations
 
+import threading
 import time
-from collections.abc import Mapping
-from typing import Any, Final
-
-from kafka import KafkaConsumer, TopicPartition
-
-from tautolog.testing.history import Place
+from base64 import b64decode
+from collections.abc import Callable, Iterable
+from typing import Any, Final, NamedTuple
 
 LIMIT_S: Final = 60.0
+"""How long a partition may have no leader that answers."""
 SETTLE_S: Final = 1.0
-"""How long an acknowledged record may be missing. With `acks=1`, consumers see it only after the followers have it."""
-POLL_MS: Final = 100
+"""How long a record may be invisible. It is acknowledged before the followers have it (`acks=1`), or before the marker of its
+transaction is written."""
+POLL_S: Final = 0.01
 
 
-def read_all(bootstrap: str, last: Mapping[Place, int]) -> list[Any]:
-    """Read the partitions of `last`. Its values are the highest offsets that clients know.
+class Record(NamedTuple):
+    """One record. It has the fields of a `ConsumerRecord` of kafka-python."""
+
+    topic: str
+    partition: int
+    leader_epoch: int
+    offset: int
+    timestamp: int
+    timestamp_type: int
+    key: bytes | None
+    value: bytes | None
+    headers: list[tuple[str, bytes | None]]
+    checksum: None
+    serialized_key_size: int
+    serialized_value_size: int
+    serialized_header_size: int
+
+
+def read_all(ask: Callable[..., Any], places: Iterable[tuple[str, int]], *, committed: bool = False) -> list[Record]:
+    """Read these partitions, one after the other. `ask` calls a method of the supervisor's `Cluster`.
 
     Raises:
         TimeoutError: the brokers did not answer in time.
 
     """
-    consumer = KafkaConsumer(bootstrap_servers=bootstrap, enable_auto_commit=False, reconnect_backoff_max_ms=200)
-    try:
-        places = [TopicPartition(*place) for place in last]
-        consumer.assign(places)
-        consumer.seek_to_beginning(*places)
-        records: list[Any] = []
-        began = time.monotonic()
-        while True:
-            records += [record for polled in consumer.poll(timeout_ms=POLL_MS).values() for record in polled]
-            took = time.monotonic() - began
-            ends = consumer.end_offsets(places)
-            if all(consumer.position(place) >= ends[place] for place in places) and (
-                took > SETTLE_S or all(ends[place] > last[place] for place in places)
-            ):
-                return records
-            if took > LIMIT_S:
-                raise TimeoutError(f"the last read of all records took longer than {LIMIT_S:g} s")
-    finally:
-        consumer.close()
+    found: list[Record] = []
+    settled = None
+    for topic, partition in places:
+        start, end, written = _answer(ask, "offsets", topic, partition, committed)
+        settled = settled or time.monotonic() + SETTLE_S
+        while end < written and time.monotonic() < settled:
+            threading.Event().wait(POLL_S)
+            start, end, _ = _answer(ask, "offsets", topic, partition, committed)
+        while start < end:
+            start, rows = _answer(ask, "fetch", topic, partition, start, end, committed)
+            found += [_record(topic, partition, row) for row in rows]
+    return found
+
+
+def _answer(ask: Callable[..., Any], command: str, topic: str, partition: int, *arguments: object) -> Any:
+    deadline = time.monotonic() + LIMIT_S
+    while (answer := ask(command, topic, partition, *arguments)) is None:
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"partition {partition} of {topic} could not be read for {LIMIT_S:g} s")
+        threading.Event().wait(POLL_S)
+    return answer
+
+
+def _record(topic: str, partition: int, row: list[Any]) -> Record:
+    epoch, offset, timestamp, timestamp_type = row[:4]
+    key, value = _bytes(row[4]), _bytes(row[5])
+    headers = [(name, _bytes(data)) for name, data in row[6]]
+    key_size, value_size = (-1 if data is None else len(data) for data in (key, value))
+    size = sum(len(name.encode()) + len(data or b"") for name, data in headers) if headers else -1
+    return Record(
+        topic,
+        partition,
+        epoch,
+        offset,
+        timestamp,
+        timestamp_type,
+        key,
+        value,
+        headers,
+        None,
+        key_size,
+        value_size,
+        size,
+    )
+
+
+def _bytes(text: str | None) -> bytes | None:
+    return None if text is None else b64decode(text)

@@ -8,23 +8,49 @@ from __future__ import annotations
 
 import functools
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from importlib import import_module
 from types import ModuleType
-from typing import Any
-from weakref import WeakSet
+from typing import Any, Final
+from weakref import WeakKeyDictionary, WeakSet
 
 from tautolog.testing.history import History, Received, Sent
 
 histories: WeakSet[History] = WeakSet()
 """The histories that are being recorded."""
+_clients: WeakKeyDictionary[Any, tuple[str | Iterable[str], str]] = WeakKeyDictionary()
+"""The bootstrap addresses and the isolation level of each client of aiokafka."""
+UNCOMMITTED: Final = "read_uncommitted"
 
 
 def history_of(addresses: str | Iterable[str]) -> History | None:
     """Return the history of the clients with these bootstrap addresses."""
-    wanted = addresses.split(",") if isinstance(addresses, str) else list(addresses)
+    given = addresses.split(",") if isinstance(addresses, str) else addresses
+    wanted = [one.strip() if ":" in one else f"{one.strip()}:9092" for one in given]
     return next((found for found in histories if found.recording and not found.addresses.isdisjoint(wanted)), None)
+
+
+def prepare() -> None:
+    """Keep the arguments of each new client of aiokafka, so that a history can record a client that is older than itself."""
+    with suppress(ImportError):
+        _keep_arguments(import_module("aiokafka"))
+
+
+@functools.cache
+def _keep_arguments(library: ModuleType) -> None:
+    """The public interface of aiokafka does not show the addresses or the isolation level of a consumer."""
+
+    def keeping(create: Callable[..., None]) -> Callable[..., None]:
+        @functools.wraps(create)
+        def kept(self: Any, *arguments: Any, **options: Any) -> None:
+            create(self, *arguments, **options)
+            _clients[self] = options.get("bootstrap_servers", "localhost"), options.get("isolation_level", UNCOMMITTED)
+
+        return kept
+
+    for client in (library.AIOKafkaProducer, library.AIOKafkaConsumer):
+        client.__init__ = keeping(client.__init__)
 
 
 def install() -> None:
@@ -37,11 +63,12 @@ def install() -> None:
 @functools.cache
 def wrap_aiokafka(library: ModuleType) -> None:
     """Wrap the methods that send and return records."""
+    _keep_arguments(library)
     producer, consumer = library.AIOKafkaProducer, library.AIOKafkaConsumer
     send, getone, getmany = producer.send, consumer.getone, consumer.getmany
 
-    def addresses(client: Any) -> list[str]:
-        return [f"{host}:{port}" for host, port, _ in client.hosts]
+    def addresses(client: Any) -> str | Iterable[str]:
+        return _clients[client][0] if client in _clients else ()
 
     def finish(sent: Sent, future: Any) -> None:
         if not future.cancelled() and future.exception() is None and future.result() is not None:  # None with acks=0
@@ -57,7 +84,7 @@ def wrap_aiokafka(library: ModuleType) -> None:
         timestamp_ms: int | None = None,
         headers: Any = None,
     ) -> Any:
-        history = history_of(addresses(self.client))
+        history = history_of(addresses(self))
         if history is None:
             return await send(self, topic, value, key, partition, timestamp_ms, headers)
         sent, header = history.send(self, topic, value)
@@ -68,7 +95,7 @@ def wrap_aiokafka(library: ModuleType) -> None:
     @functools.wraps(getone)
     async def recorded_getone(self: Any, *partitions: Any) -> Any:
         record = await getone(self, *partitions)
-        history = history_of(addresses(self._client))
+        history = history_of(addresses(self))
         if history is not None:
             history.receive(self, [record])
         return record
@@ -76,9 +103,9 @@ def wrap_aiokafka(library: ModuleType) -> None:
     @functools.wraps(getmany)
     async def recorded_getmany(self: Any, *partitions: Any, **options: Any) -> Any:
         polled = await getmany(self, *partitions, **options)
-        history = history_of(addresses(self._client))
+        history = history_of(addresses(self))
         if history is not None:
-            history.receive(self, [record for records in polled.values() for record in records], self._isolation_level)
+            history.receive(self, [record for records in polled.values() for record in records], _clients[self][1])
         return polled
 
     producer.send, consumer.getone, consumer.getmany = recorded_send, recorded_getone, recorded_getmany
@@ -113,7 +140,7 @@ def wrap_kafka_python(library: ModuleType) -> None:
         history = history_of(self.config["bootstrap_servers"])
         if history is not None:
             found = [record for records in polled.values() for record in records]
-            history.receive(self, found, self.config["isolation_level"])
+            history.receive(self, found, self.config.get("isolation_level", UNCOMMITTED))
         return polled
 
     producer.send, consumer.poll = recorded_send, recorded_poll

@@ -24,7 +24,7 @@ from tautolog.sim.scheduler import SECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 from tautolog.testing.injector import DEFAULT, Injector
-from tautolog.testing.unsupported import CannotSimulate, refuse
+from tautolog.testing.unsupported import CannotSimulate, missing_extra, refuse
 from tautolog.testing.world import TEST, SimulatedWorld
 from tautolog.wire.codec import compiled
 
@@ -138,6 +138,7 @@ def run(
             error = main.exited or main.main.exception()
     except (NodeFailed, CannotSimulate, asyncio.CancelledError) as failure:
         error = failure
+    error = missing_extra(error) or error
     if error is not None and _is_skip(error):
         return Result(seed, _digest(world), world.now_ns / SECOND, [], skipped=str(error))
     picture = ""

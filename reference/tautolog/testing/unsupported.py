@@ -1,16 +1,24 @@
-"""Raises an error for features that the simulator does not support. The message names an alternative."""
+"""Raises an error for features that the simulator does not support. The message names the library, the line and an alternative."""
 
 from __future__ import annotations
 
 import contextlib
 import importlib
+import inspect
+import linecache
+import os
+import selectors
 import socket
 import ssl
 import sys
 import threading
 import time
+import traceback
 from collections.abc import Callable
 from contextlib import ExitStack
+from importlib.util import find_spec
+from pathlib import Path
+from types import FrameType
 from typing import Any, Final, NoReturn
 
 from tautolog.sim.loop import SimLoop
@@ -28,8 +36,49 @@ _COMPILED: Final = {
 """Modules that bring their own threads or their own event loop, and the names that begin to use them."""
 
 
+_EXTRAS: Final = {
+    "aiokafka": "worker",
+    "google_crc32c": "worker",
+    "redis": "redis",
+}
+"""The extra that installs each library."""
+
+
 class CannotSimulate(RuntimeError):  # noqa: N818  # named after what happened
     """A program uses something that has no simulated form."""
+
+
+class MissingExtra(CannotSimulate):
+    """A program uses a part of Tautolog whose libraries are not installed. No seed can run."""
+
+
+def missing_extra(error: BaseException | None) -> MissingExtra | None:
+    """Return the sentence for the user, if this error comes from a library that an extra of Tautolog installs."""
+    if isinstance(error, MissingExtra):
+        return error
+    while isinstance(error, ImportError):
+        library = (error.name or "").partition(".")[0]
+        if library in _EXTRAS and find_spec(library) is None:
+            advice = f"run pip install 'tautolog[{_EXTRAS[library]}]'"
+            return MissingExtra(f"This test needs {library}, which is not installed: {advice}.")
+        error = error.__context__
+    return None
+
+
+def _origin(frame: FrameType | None) -> str:
+    """Describe the last line of the user's own code on the stack, and the library that it has called."""
+    library = last = ""
+    for caller, number in traceback.walk_stack(frame):
+        package, path = str(caller.f_globals.get("__name__")).partition(".")[0], caller.f_code.co_filename
+        if caller.f_code is World.run_for.__code__:  # the frames outside it belong to the test runner
+            break
+        if package == "tautolog" or package in sys.stdlib_module_names:
+            continue
+        line = f"{os.path.relpath(path)}:{number}: {linecache.getline(path, number).strip()}"
+        if {"site-packages", "dist-packages"}.isdisjoint(Path(path).parts):
+            return f"\nThe library {library} does this for {line}" if library else f"\nIt is used in {line}"
+        library, last = package, line
+    return f"\nThe library {library} does this in {last}" if library else ""
 
 
 def load_compiled() -> None:
@@ -43,11 +92,12 @@ def refuse(world: World) -> None:
     """Let the run fail when a program uses threads, blocking calls, subprocesses, TLS or a compiled module. Call it after `pinned`."""
 
     def stop(what: str) -> NoReturn:
-        error = CannotSimulate(f"{what} cannot run in the simulator: {INSTEAD}")
+        error = CannotSimulate(f"{what} cannot run in the simulator: {INSTEAD}{_origin(inspect.currentframe())}")
         world.fail(error)  # a library may catch the exception
         raise error
 
     start, sleep = threading.Thread.start, time.sleep
+    select: Any = selectors.DefaultSelector.select
     connect, getaddrinfo = socket.socket.connect, socket.getaddrinfo
 
     def start_thread(self: threading.Thread) -> None:
@@ -71,6 +121,13 @@ def refuse(world: World) -> None:
             stop(f"a client without asyncio, which connects to {host},")
         return getaddrinfo(host, *arguments, **options)
 
+    def wait_for_sockets(self: selectors.BaseSelector, timeout: float | None = None) -> Any:
+        if (
+            running_loop()
+        ):  # kafka-python catches a refused connection, and would then wait for ever on a clock that stands still
+            stop("a client without asyncio, which waits for a socket,")
+        return select(self, timeout)
+
     def start_process(*_: Any, **__: Any) -> NoReturn:
         stop("a subprocess")
 
@@ -81,6 +138,7 @@ def refuse(world: World) -> None:
     time.sleep = block
     socket.socket.connect = connect_socket  # type: ignore[method-assign, assignment]  # it would reach the real network
     socket.getaddrinfo = look_up
+    selectors.DefaultSelector.select = wait_for_sockets  # type: ignore[method-assign]  # the simulated loop has no selector
     SimLoop.subprocess_exec = SimLoop.subprocess_shell = start_process  # type: ignore[method-assign]  # asyncio's error has no text
     SimLoop.start_tls = use_tls  # type: ignore[method-assign]  # asyncio gives the encryption to the loop
     ssl.SSLContext.wrap_bio = use_tls  # type: ignore[method-assign]  # httpx encrypts by itself

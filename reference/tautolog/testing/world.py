@@ -22,6 +22,7 @@ from tautolog.testing.brokers import as_text
 from tautolog.testing.history import History, Place, Received
 from tautolog.testing.hosts import POLL_SECONDS, Host, Program, start_soon
 from tautolog.testing.injector import Injector
+from tautolog.testing.unsupported import MissingExtra
 
 if TYPE_CHECKING:
     from tautolog.testing.redis import Redis
@@ -169,7 +170,11 @@ class SimulatedWorld:
 
     async def redis(self, *, keeps_data: bool = True) -> Redis:
         """Start a Redis server. With `keeps_data=False` it starts empty after each crash."""
-        from tautolog.testing.redis import Redis  # noqa: PLC0415  # it needs fakeredis
+        try:
+            from tautolog.testing.redis import Redis  # noqa: PLC0415  # it needs fakeredis
+        except ImportError as error:  # also if its version is too old
+            advice = "run pip install 'tautolog[testing]'"
+            raise MissingExtra(f"world.redis() needs fakeredis with Lua ({error}): {advice}.") from None
 
         server = Redis(self._world, "redis", keeps_data=keeps_data)
         server.restart()

@@ -90,7 +90,8 @@ def test_redriven_message_has_its_key_headers_and_id(shell, topics):
     assert [(one["key"], one["value"], one["partition"]) for one in found] == [
         (f"k{n}", f"v{n}", n % 2) for n in range(5)
     ]
-    assert found[2]["headers"] == {"trace": "t2", "tautolog.id": "id:2", "tautolog.redriven": f"{dead}:0:1"}
+    ours = {"tautolog.id": "id:2", "tautolog.id.topic": source, "tautolog.redriven": f"{dead}:0:1"}
+    assert found[2]["headers"] == {"trace": "t2", **ours}
 
 
 def test_redrive_one_message_or_a_selection(shell, topics):

@@ -14,13 +14,13 @@ def served(serve_session):
     broker = serve_session(settings, arguments=("--metrics=127.0.0.1:0", "--console=127.0.0.1:0", "--console-write"))
     attack = ATTACK.encode()
     with RawClient(broker.address) as client:
-        for name in ("orders", "orders.dead", "returned"):
+        for name in ("orders", "returned.dead", "returned"):
             client.create(name)
         values = [b"\xff\x00", None, b"[" * 3000 + b"]" * 3000, "€".encode() * 50_000, attack]
         headers = [(ATTACK, attack), *DEAD, ("__dlq.errors.offset", b"9" * 5000)]
         write(client, "orders", [Record(0, 5, attack, value, headers) for value in values])
         write(client, "orders", [Record(0, 6, b"big", b'{"id":9007199254740993,"a":[]}')])
-        write(client, "orders.dead", [Record(0, 7, b"k", b"x" * 100_000, [*DEAD, ("nothing", None)])])
+        write(client, "returned.dead", [Record(0, 7, b"k", b"x" * 100_000, [*DEAD, ("nothing", None)])])
         commit(client, ATTACK, "orders", {0: 2})
     return broker
 

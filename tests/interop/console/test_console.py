@@ -66,21 +66,31 @@ def test_large_values_are_cut_between_characters(url):
 def test_redrive_sends_the_whole_message_or_nothing(served, url):
     with RawClient(served.address) as client:
         before = client.end_offset("returned")
-        assert ask(url, "redrive", topic="orders.dead", places=[[0, 0], [0, 1]])[0] == 502
-        assert ask(url, "redrive", topic="orders.dead", places=[[0, 0]]) == (200, {"sent": {"returned": 1}})
+        assert ask(url, "redrive", topic="returned.dead", places=[[0, 0], [0, 1]])[0] == 502
+        assert ask(url, "redrive", topic="returned.dead", places=[[0, 0]]) == (200, {"sent": {"returned": 1}})
         assert [record.value for record in records(client.fetch("returned", before).records)] == [b"x" * 100_000]
 
 
 def test_redrive_invents_no_message_and_keeps_nulls(served, url):
     with RawClient(served.address) as client:
-        client.create("dlq.orders")
-        of_worker = [*DEAD, ("tautolog.id", b"1"), ("nothing", None)]
-        write(client, "dlq.orders", [Record(0, 7, None, None, of_worker), Record(1, 7, None, None, DEAD)])
-        before = client.end_offset("returned")
-        assert "has no copy" in ask(url, "redrive", topic="dlq.orders", places=[[0, 0], [0, 1]])[1]["error"]
-        ask(url, "redrive", topic="dlq.orders", places=[[0, 0]])
-        (record,) = records(client.fetch("returned", before).records)
+        client.create("empty")
+        client.create("empty.dead")
+        about = [("__dlq.errors.topic", b"empty"), *DEAD[1:]]
+        of_worker = [*about, ("tautolog.id", b"1"), ("nothing", None)]
+        write(client, "empty.dead", [Record(0, 7, None, None, of_worker), Record(1, 7, None, None, about)])
+        assert "has no copy" in ask(url, "redrive", topic="empty.dead", places=[[0, 0], [0, 1]])[1]["error"]
+        ask(url, "redrive", topic="empty.dead", places=[[0, 0]])
+        (record,) = records(client.fetch("empty", 0).records)
         assert (record.value, record.headers[0]) == (None, ("nothing", None))
+
+
+def test_redrive_does_not_believe_a_header(served, url):
+    with RawClient(served.address) as client:
+        client.create("forged")
+        write(client, "forged", [Record(0, 7, b"k", b"pay me", DEAD)])
+        before = client.end_offset("returned")
+        assert "--allow-topic returned" in ask(url, "redrive", topic="forged", places=[[0, 0]])[1]["error"]
+        assert client.end_offset("returned") == before
 
 
 @pytest.mark.parametrize("method", ["state", "records", "redrive", "workers"])
@@ -95,7 +105,7 @@ def test_redrive_invents_no_message_and_keeps_nulls(served, url):
     ],
 )
 def test_other_sites_are_refused(url, method, headers):
-    assert ask(url, method, headers, topic="orders.dead", places=[[0, 0]])[0] == 403
+    assert ask(url, method, headers, topic="returned.dead", places=[[0, 0]])[0] == 403
 
 
 @pytest.mark.parametrize(("host", "has_login"), [("0.0.0.0", False), ("127.0.0.1", True)])
@@ -105,7 +115,7 @@ def test_token_is_needed_and_does_not_allow_writes(served, host, has_login):
     with WebServer("127.0.0.1", 0) as server, server.serving(application):
         link = access.link(server.url)
         assert [ask(one, "state")[0] for one in (f"{server.url}/", f"{server.url}/#token=é", link)] == [401, 401, 200]
-        assert ask(link, "redrive", topic="orders.dead", places=[[0, 0]])[0] == 403
+        assert ask(link, "redrive", topic="returned.dead", places=[[0, 0]])[0] == 403
 
 
 @pytest.mark.parametrize(

@@ -33,7 +33,7 @@ def test_each_view_shows_hostile_data_as_text(tab, url):
         (f"group?name={quote(ATTACK)}", "Offsets 1"),
         ("topic?name=orders", "Partitions 1"),
         ("groups", "classic"),
-        ("dead-letters", "orders.dead"),
+        ("dead-letters", "returned.dead"),
         ("workers", "--store"),
         ("records?name=orders", "6 records found"),
     ):
@@ -46,7 +46,7 @@ def test_each_view_shows_hostile_data_as_text(tab, url):
 
 @pytest.mark.nightly
 def test_keyboard_alone_searches_and_redrives(tab, url):
-    tab.visit(f"{url}#cluster", "orders.dead")
+    tab.visit(f"{url}#cluster", "returned.dead")
     tab.press("4")
     tab.shows("Dead-letter topics 1")
     tab.press("j", "Enter")

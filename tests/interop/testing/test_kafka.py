@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 import pytest
-from kafka import KafkaProducer
+from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.errors import KafkaTimeoutError
 
 from support.raw_client import RawClient
@@ -114,3 +114,40 @@ def test_bad_config_and_brokers_that_are_all_down_get_a_sentence(broker):
         broker.topic("late")
     broker.restart()
     assert broker.topic("late")
+
+
+def test_missing_topic_has_no_records_and_is_not_created(cluster):
+    assert cluster.records("alerts") == []
+    with connect(cluster) as client:
+        assert "alerts" not in {topic.name for topic in client.ask(*METADATA).topics}
+    with pytest.raises(RuntimeError, match="no valid name"):
+        cluster.records("no such name")
+
+
+def test_topic_can_have_exactly_its_name(broker):
+    assert broker.topic("invoices", partitions=2, exact=True) == broker.topic("invoices") == "invoices"
+    send(broker, "invoices")
+    assert [(one.topic, one.value) for one in broker.records("invoices")] == [("invoices", b"apples")]
+    broker.topic("numbered")
+    with pytest.raises(ValueError, match="give exact=True in the first call"):
+        broker.topic("numbered", exact=True)
+
+
+def test_records_has_an_isolation_level_and_the_fields_of_a_consumer(broker):
+    topic = broker.topic("payments", partitions=1)
+    producer = KafkaProducer(bootstrap_servers=broker.bootstrap, transactional_id=topic, compression_type="gzip")
+    producer.init_transactions()
+    for value, end in ((b"aborted", producer.abort_transaction), (b"committed", producer.commit_transaction)):
+        producer.begin_transaction()
+        producer.send(topic, value, headers=[("trace", b"\xff")]).get(LONG_S)
+        end()
+    producer.close()
+    assert [one.value for one in broker.records(topic)] == [b"aborted", b"committed"]
+    (found,) = broker.records(topic, isolation_level="read_committed")
+    consumer = KafkaConsumer(bootstrap_servers=broker.bootstrap)
+    consumer.assign([TopicPartition(topic, 0)])
+    consumer.seek(TopicPartition(topic, 0), found.offset)
+    assert found._asdict() == next(consumer)._asdict() | {"checksum": None}
+    consumer.close()
+    with pytest.raises(ValueError, match="choose 'read_uncommitted' or 'read_committed'"):
+        broker.records(topic, "committed")

@@ -65,6 +65,57 @@ def test_default_settings_again(kafka):
     result.assert_outcomes(passed=4)
 
 
+def test_kafka_of_a_module_or_a_session_keeps_its_data_and_loses_the_faults_of_a_test(run, pytester):
+    pytester.makepyfile(
+        test_later="""
+def test_next_module(kafka_session, kafka_module):
+    assert [len(one.records("orders")) for one in (kafka_session, kafka_module)] == [1, 0]
+"""
+    )
+    result = run("""
+pytestmark = pytest.mark.kafka(partitions=2)
+
+@pytest.fixture(scope="module")
+def shop(kafka_cluster_module):
+    send(kafka_cluster_module, kafka_cluster_module.topic("orders", exact=True))
+    return kafka_cluster_module
+
+def test_fails(shop):
+    shop.leader("orders", 1).kill()
+    assert not "a bug of the application"
+
+def test_has_the_data_and_all_brokers(shop):
+    import socket
+    assert len(shop.records("orders")) == 1
+    for address in shop.bootstrap.split(","):
+        socket.create_connection(tuple(address.split(":"))).close()
+
+def test_fills_two(kafka_session, kafka_module):
+    for one in (kafka_session, kafka_module):
+        send(one, "orders")
+
+@pytest.mark.kafka(partitions=3)
+def test_own_marker(shop): pass
+""")
+    result.assert_outcomes(passed=3, failed=2)
+    result.stdout.fnmatch_lines(["test: * kill: broker ?", "*kafka_cluster_module serves other tests too*"])
+
+
+def test_broker_and_fixtures_do_not_import_kafka_python(run, pytester):
+    pytester.makepyfile(kafka="raise SystemError('kafka-python was imported')")
+    result = run("""
+def test_it(kafka):
+    from confluent_kafka import Producer
+    from tautolog.cli.main import COMMANDS, tautolog
+    assert all(tautolog.get_command(None, name) for name in COMMANDS)
+    producer = Producer({"bootstrap.servers": kafka.bootstrap})
+    producer.produce(kafka.topic("orders"), b"apples")
+    producer.flush(60)
+    assert [record.value for record in kafka.records("orders")] == [b"apples"]
+""")
+    result.assert_outcomes(passed=1)
+
+
 def test_failed_test_shows_the_log_and_the_path_of_its_history(run):
     result = run("""
 def test_cluster(kafka_cluster):

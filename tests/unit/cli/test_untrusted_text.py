@@ -28,4 +28,4 @@ def test_password_that_is_no_text_is_refused():
 
 def test_name_cannot_forge_a_line_of_the_log():
     record = logging.makeLogRecord({"msg": "group a\ndenied\rdenied\x1b[1G"})
-    assert logs.PlainLines().format(record) == "group a\n    denied\\rdenied\\x1b[1G"
+    assert logs.PlainLines().format(record) == "group a\\ndenied\\rdenied\\x1b[1G"

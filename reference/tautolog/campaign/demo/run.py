@@ -14,7 +14,7 @@ from pathlib import Path
 
 import attrs
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
-from kafka.admin import KafkaAdminClient, NewTopic
+from kafka.admin import KafkaAdminClient
 from kafka.errors import KafkaTimeoutError
 
 from tautolog.campaign.demo.broker import Brokers
@@ -124,7 +124,7 @@ def _run(
     recorder.event("cluster", "info", "rules", RULES)
     brokers.start()
     admin = KafkaAdminClient(bootstrap_servers=brokers.bootstrap, **PATIENT)
-    admin.create_topics([NewTopic(name=TOPIC, num_partitions=PARTITIONS, replication_factor=-1)])
+    admin.create_topics({TOPIC: {"num_partitions": PARTITIONS, "replication_factor": -1}})
     admin.close()
     workers.start(brokers.bootstrap)
     client = KafkaProducer(bootstrap_servers=brokers.bootstrap, client_id=PRODUCER, **PRODUCING)

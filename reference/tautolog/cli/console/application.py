@@ -16,10 +16,11 @@ from importlib.resources import files
 from typing import Any, Final
 from wsgiref.types import StartResponse, WSGIEnvironment
 
-from tautolog.cli import dead_letters, positions, records
+from tautolog.cli import positions, records, redriving
 from tautolog.cli.console import workers
 from tautolog.cli.console.access import Access, Refused
 from tautolog.cli.console.watch import Watch
+from tautolog.cli.dead_letter import DeadLetter
 from tautolog.cli.errors import Usage
 from tautolog.cli.reading.link import connect
 from tautolog.cli.reading.overview import Overview, Row
@@ -136,13 +137,18 @@ class Application:
         topic, places = _text(asked, "topic"), {(one[0], one[1]) for one in _rows(asked, "places", 2)}
         _log.info("console: %s redrives %d dead letters of %r", asked["visitor"], len(places), topic)
         with self._job(), connect(self._cluster) as link:
-            letters = [letter for found in whole(link, topic, places) if (letter := dead_letters.DeadLetter.of(found))]
+            letters = [letter for found in whole(link, topic, places) if (letter := DeadLetter.of(found))]
             if len(letters) < len(places):
                 raise Failed(f"{topic} has only {len(letters)} of these {len(places)} dead letters: nothing was sent")
             for letter in letters:
                 if letter.problem:
                     raise Failed(f"nothing was sent: {letter.problem}")
-            return {"sent": dead_letters.send_back(self._cluster, letters)}
+            sources = redriving.Sources(link)
+            try:
+                checked = [sources.check(letter) for letter in letters]
+            except redriving.Refused as error:
+                raise Failed(f"nothing was sent: {error.message}") from None
+            return {"sent": redriving.send_back(self._cluster, checked)}
 
     def _workers(self, _asked: Row) -> Row:
         """The reports of the workers, or None without a store."""
@@ -161,7 +167,7 @@ class Application:
 
 
 def _record(found: Found) -> Row:
-    letter = dead_letters.DeadLetter.of(found)
+    letter = DeadLetter.of(found)
     document: Row = json.loads(records.to_json(found)) if letter is None else letter.document()
     return document | {"size": found.size, "cut": found.cut}
 

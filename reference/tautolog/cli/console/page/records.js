@@ -58,6 +58,7 @@ function details(record, redriveButton) {
     ["Key", h("code", inline(record.key))],
     ["Size", [bytes(record.size), " ", record.cut && badge("only a part is shown", "warn")]],
     ...(source ? [["Source", linkTo(source)], ["Group", link("group", { name: record.group })], ["Attempts", number(record.attempts)], ["Reason", record.reason]] : []),
+    ...(record.omitted ? [["Stub", `without ${record.omitted}: a redrive reads the message from its source`]] : []),
     ...headers.map(([name, data]) => [h("code", name), h("code", inline(data))]),
   ];
   const copy = ({ target }) => navigator.clipboard.writeText(value.base64 ?? value).then(() => "Copied", () => "Not allowed").then((result) => { target.textContent = result; });
