@@ -237,7 +237,8 @@ def test_what_cannot_be_simulated_names_the_fixture_over_tcp(failure, what):
     found = failure(test)
     assert f"\n{what}" in found
     assert INSTEAD in found
-    assert re.search(r"(It is used in|The library \w+ does this for) \S*test_applications.py:\d+: \S", found)
+    line = re.search(r"(It is used in|The library \w+ does this for) \S*test_applications.py:\d+: \S", found)
+    assert bool(line) == (what != "a subprocess")  # its task has no code of the test
 
 
 def test_refusal_names_the_library_and_the_line_of_the_test(failure):
