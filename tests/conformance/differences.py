@@ -146,6 +146,7 @@ OTHERS: dict[str, list[Other]] = {
         Other("A host name in `max.connections.per.ip.overrides` or a quota", "is refused", "is resolved"),
     ],
     "Consumer groups": [
+        Other("A request describes a group or a transaction twice", "one result", "one for each entry"),
         Other("The first FindCoordinator", "creates the offsets topic, then answers", "COORDINATOR_NOT_AVAILABLE once"),
         Other(
             "A member sends a second JoinGroup or SyncGroup, or leaves",

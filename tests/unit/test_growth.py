@@ -14,21 +14,13 @@ MOST_GROWTH = 13
 LONGEST_STEP = 25_000
 """In calls. About 300,000 calls take 100 ms. This is a twentieth of it, and the part of a step that does not shrink with the size."""
 
-NOT_LINEAR = {
-    "partitions": {"compact", "delete"},
-    "topics": {"compact", "delete"},
-    "share-records": {"use", "delete"},
-}
+NOT_LINEAR = {"segments": {"use"}, "share-records": {"use", "delete"}}
 """Scenario -> the phases that miss the goal for growth."""
 LONG_STEPS = {
-    "partitions": {"load", "compact", "expire"},
-    "topics": {"create", "load", "compact", "expire"},
-    "groups": {"hand over", "expire", "delete"},
-    "consumer-members": {"hand over"},
-    "offsets": {"hand over", "compact", "expire", "delete"},
+    "partitions": {"load"},
+    "topics": {"create", "load"},
     "producer-ids": {"load"},
-    "aborted-transactions": {"load", "compact", "expire"},
-    "compacted-keys": {"compact", "expire"},
+    "aborted-transactions": {"load"},
     "acls": {"create", "load"},
 }
 """Scenario -> the phases that miss the goal for the longest step."""
