@@ -1,33 +1,38 @@
 """Writes `docs/reference/configs.md`: run `python -m tautolog.cli.config_reference`.
 
-The page lists every config of Apache Kafka 4.4.0 and says whether it has an effect in Tautolog. A config of brokers or groups has an
-effect if the code reads it by name. A topic config has an effect if the log has a field for it, or if the controller reads it by name. A test
-fails while the page is out of date.
+The page lists every config of Apache Kafka 4.4.0 with its effect from `tautolog.core.configs.tables`. A test fails while the page is out
+of date.
 """
 
 from __future__ import annotations
 
-import ast
 from collections.abc import Mapping
-from functools import cache
 from pathlib import Path
 
-from tautolog.core.configs import definitions
-from tautolog.core.configs.definitions import Definition
-from tautolog.core.log.config import LogConfig
+from tautolog.core.configs import definitions, support
+from tautolog.core.configs.definitions import Definition, Effect
 
-PACKAGE = Path(__file__).parents[1]
 PAGE = Path(__file__).parents[3] / "docs" / "reference" / "configs.md"
 
 _HEAD = """\
 # Configuration reference
 
-Tautolog accepts every config of Apache Kafka 4.4.0, with Kafka's name and Kafka's default.
+Tautolog knows every config of Apache Kafka 4.4.0, with Kafka's name and Kafka's default.
 [Kafka's documentation](https://kafka.apache.org/documentation/#configuration) explains each of them. The last column says what
 a config does in Tautolog:
 
-- **works**: it has the same effect as in Kafka.
-- *no effect*: its value is checked, stored and shown, but changes nothing.
+- **works**: it has the same effect as in Kafka, and a test shows this effect.
+- *no effect*: it tunes something that Tautolog does not have. Its value is checked, stored and shown. The start names all such configs
+  in one warning, and each broker logs a later change.
+- **refused**: it asks for durability, security, membership or placement that Tautolog does not give. The start, or the request that
+  sets it, fails with the reason. A value that asks for nothing, such as the default, is accepted and has no effect. A cluster that has
+  a refused value stored starts with a warning.
+
+The start refuses an unknown name. As in Kafka, a running broker stores it; it also logs a warning.
+
+The prefix `listener.name.NAME.` works for `ssl.*`, `sasl.*`, `connections.max.reauth.ms`, `connection.failed.authentication.delay.ms`,
+`max.connections` and `max.connection.creation.rate`. A SASL mechanism may follow it for `sasl.jaas.config`, `sasl.oauthbearer.*` and
+`connections.max.reauth.ms`. With any other prefix, a config of security or durability is refused, and all others have no effect.
 
 Set broker configs when you start the broker: `tautolog serve --set NAME=VALUE`. The column "changed by" says whether a config
 needs a restart. You can change `cluster` and `broker` configs while the broker runs, for all brokers or for one. Such a change
@@ -61,45 +66,28 @@ They are stored and listed, but the broker asks no client for metrics (KIP-714 i
 """
 
 
-@cache
-def literal_arguments() -> frozenset[tuple[str, str]]:
-    """Return the texts that the code passes to methods: (name of the method, text)."""
-    found: set[tuple[str, str]] = set()
-    for path in PACKAGE.rglob("*.py"):
-        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
-            if isinstance(node, ast.Call):
-                method = node.func.attr if isinstance(node.func, ast.Attribute) else ""
-                literals = (a.value for a in node.args if isinstance(a, ast.Constant))
-                found |= {(method, text) for text in literals if isinstance(text, str)}
-    return frozenset(found)
-
-
-def acted_on() -> tuple[frozenset[str], frozenset[str], frozenset[str]]:
-    """Return the names of the configs of brokers, topics and groups that have an effect."""
-    fields = {field.replace("_", ".") for field in LogConfig._fields}
-    fields |= {name for method, name in literal_arguments() if method == "topic_setting"}  # read by the controller
-    topics = frozenset(name for name in definitions.topic() if name in fields or name == "internal.segment.bytes")
-    brokers = definitions.broker().keys() & {name for _, name in literal_arguments()}
-    brokers -= {"inter.broker.listener.name", "security.inter.broker.protocol"}  # read only for a warning
-    groups = frozenset(definitions.group().keys() & {name for _, name in literal_arguments()})
-    brokers = brokers.union(*(definitions.topic()[name].synonyms for name in topics))
-    return frozenset(brokers.union(*(definitions.group()[name].synonyms for name in groups))), topics, groups
+_EFFECTS = {Effect.WORKS: "**works**", Effect.UNUSED: "*no effect*", Effect.REFUSED: "**refused**"}
+_CONDITIONS = {
+    "assignors": ", but other names are refused",
+    "bootstrap-servers": " if it names another node and there are no other voters",
+    "java-logins": ", except Kafka's own classes for PLAIN, SCRAM and signed tokens",
+    "metadata-directory": " if it names another directory",
+    "replication-tls": " if it asks for TLS, there are other voters, and the listener for controllers has no TLS",
+    "restart": ", but a change at run time is refused",
+}
 
 
 def render() -> str:
     """Return the page."""
-    brokers, topics, groups = acted_on()
     head = "| name | type | default | values | {} | in Tautolog |\n|---|---|---|---|---|---|\n"
     parts = [_HEAD, _TOPIC, "\n", head.format("broker config")]
-    parts += (_row(d, ", ".join(f"`{s}`" for s in d.synonyms), d.name in topics) for d in _shown(definitions.topic()))
+    parts += (_row(d, ", ".join(f"`{s}`" for s in d.synonyms)) for d in _shown(definitions.topic()))
     parts += [_BROKER, "\n", head.format("changed by")]
-    parts += (
-        _row(d, "restart" if d.mode == "static" else d.mode, d.name in brokers) for d in _shown(definitions.broker())
-    )
+    parts += (_row(d, "restart" if d.mode == "static" else d.mode) for d in _shown(definitions.broker()))
     parts += [_GROUP, "\n", head.format("broker config")]
-    parts += (_row(d, ", ".join(f"`{s}`" for s in d.synonyms), d.name in groups) for d in _shown(definitions.group()))
+    parts += (_row(d, ", ".join(f"`{s}`" for s in d.synonyms)) for d in _shown(definitions.group()))
     parts += [_CLIENT_METRICS, "\n", head.format("")]
-    parts += (_row(d, "", acts=False) for d in _shown(definitions.client_metrics()))
+    parts += (_row(d, "") for d in _shown(definitions.client_metrics()))
     return "".join(parts)
 
 
@@ -107,9 +95,11 @@ def _shown(table: Mapping[str, Definition]) -> list[Definition]:
     return sorted((d for d in table.values() if not d.internal), key=lambda definition: definition.name)
 
 
-def _row(definition: Definition, fifth: str, acts: bool) -> str:  # noqa: FBT001  # a cell of the table
+def _row(definition: Definition, fifth: str) -> str:
     default = "none" if definition.default is None else f"`{definition.default}`" if definition.default else "empty"
-    here = "**works**" if acts else "*no effect*"
+    here = _EFFECTS[definition.effect]
+    if definition.rule:
+        here += f"{_CONDITIONS.get(definition.rule, '')}: {support.RULES[definition.rule].reason}"
     return f"| `{definition.name}` | {definition.type} | {default} | {_values(definition)} | {fifth} | {here} |\n"
 
 

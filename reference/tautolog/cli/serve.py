@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from tautolog.cli import printing
 from tautolog.cli.config_files import read_settings
 from tautolog.cli.errors import BUG, DONE, Usage
 from tautolog.cli.observing import Observing, observing_options
@@ -90,6 +91,9 @@ def serve(
         complaint = BrokerConfig.check(settings)
         if complaint is not None:
             raise Usage(complaint)
+        for name in ("broker.id", "controller.quorum.bootstrap.servers", "metadata.log.dir"):
+            if settings.get(name, "") not in {"", "-1"}:
+                raise Usage(f"--set {name}: --brokers chooses it for each broker; leave it out")
         first = read_listeners(settings, listen, None)[0][0]
         observing.check_console(settings, first.name)
         host, port = first.address
@@ -129,7 +133,7 @@ def serve(
 def ready(observing: Observing, place: Path, address: str) -> None:
     """Start the console, and print the address for clients."""
     observing.start_console(address)
-    click.echo(f"tautolog: ready on {address} (data in {place})")
+    printing.line(f"tautolog: ready on {address} (data in {place})")
 
 
 def syncing(settings: dict[str, str], policy: str | None, interval_ms: int | None) -> tuple[str, int]:
@@ -149,6 +153,12 @@ def syncing(settings: dict[str, str], policy: str | None, interval_ms: int | Non
 
 def combine(settings: dict[str, str], data: Path | None, listen: str | None, advertise: str | None) -> Options:
     """Return the options of the broker. An option of the command line overrides the config with the same meaning."""
+    from tautolog.cli.membership import (
+        advertised_to_nodes,
+        read_node_id,
+        refuse_other_controllers,
+        refuse_other_directory,
+    )
     from tautolog.core.configs.broker import BrokerConfig
     from tautolog.net.run import Options
 
@@ -165,13 +175,18 @@ def combine(settings: dict[str, str], data: Path | None, listen: str | None, adv
     if listen and not clients:
         raise Usage("--listen is the address for clients, and a node with process.roles=controller serves none")
     (first, *more), node_listener, node_listen = read_listeners(settings, listen, advertise, clients=clients)
-    own = {"node.id", "listeners", "advertised.listeners", "log.dirs", "log.dir"}
+    own = {"node.id", "broker.id", "listeners", "advertised.listeners", "log.dirs", "log.dir"}
     voters = read_voters(settings.get("controller.quorum.voters", ""))
     if voters and node_listen is None:
         raise Usage(
             "controller.quorum.voters needs a listener for other nodes: add CONTROLLER://HOST:PORT to listeners"
         )
-    node_id = int(settings["node.id"]) if "node.id" in settings else None
+    data = data or Path(configured or "tautolog-data")
+    node_id = read_node_id(settings, data, is_voter=bool(voters) and "controller" in roles)
+    node_advertise = advertised_to_nodes(settings, node_listener)
+    if not any(voter[0] != node_id for voter in voters):
+        refuse_other_controllers(settings, node_listen, node_advertise)
+    refuse_other_directory(settings, data)
     if roles != {"broker", "controller"} and not voters:
         raise Usage("process.roles: a node with one role needs controller.quorum.voters")
     if voters and ("controller" in roles) != (node_id in {voter[0] for voter in voters}):
@@ -186,7 +201,7 @@ def combine(settings: dict[str, str], data: Path | None, listen: str | None, adv
                 "another node may have this id"
             )
     return Options(
-        data=data or Path(configured or "tautolog-data"),
+        data=data,
         host=first.address[0],
         port=first.address[1],
         advertise=first.advertise,
@@ -196,6 +211,7 @@ def combine(settings: dict[str, str], data: Path | None, listen: str | None, adv
         node_id=node_id,
         cluster_id=cluster_id,
         node_listen=node_listen,
+        node_advertise=node_advertise if voters else None,
         voters=voters,
         clients=clients,
         settings={name: text for name, text in settings.items() if name not in own},

@@ -21,7 +21,10 @@ from typing import NamedTuple
 
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.configs.definitions import Resource
+from tautolog.core.configs.notices import Notices
 from tautolog.core.messages.broker_registration import Listener
+from tautolog.core.metadata.publisher import Changes
 from tautolog.core.node import CONTROLLERS
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.security.audit import AUDIT
@@ -60,7 +63,8 @@ class ClientListener(NamedTuple):
 class Options(NamedTuple):
     """The options of a broker. `settings` are valid broker configs with Kafka's names. `advertise` None means the bound address.
 
-    `node_listen` is the address for other nodes. `voters` are the controllers of a new cluster: id, host and port of each. With
+    `node_listen` is the address for other nodes, and `node_advertise` the one that they call if `voters` does not have it.
+    `voters` are the controllers of a new cluster: id, host and port of each. With
     `clients` False the node is only a controller: it has no address for clients, and ignores `host` and `port`.
 
     `listener` is the name of the listener at `host` and `port`, and `node_listener` the name of the one at `node_listen`. The settings
@@ -84,6 +88,7 @@ class Options(NamedTuple):
     node_listener: str = CONTROLLERS
     metrics: tuple[str, int] | None = None
     slow_request_ms: int | None = None
+    node_advertise: tuple[str, int] | None = None
 
     @property
     def others(self) -> set[int]:
@@ -99,7 +104,7 @@ class _Listeners:
         clients = (first, *options.more_listeners) if options.clients else ()
         wanted = {one.name: one.address for one in clients}
         self._nodes = None if options.node_listen is None else options.node_listener
-        self.security = check_security(options.settings, list(wanted), self._nodes)
+        self.security = check_security(options.settings, list(wanted), self._nodes, replicates=bool(options.others))
         if options.node_listen is not None:
             wanted[options.node_listener] = options.node_listen
         self._sockets = {name: stack.enter_context(listen(*address)) for name, address in wanted.items()}
@@ -134,10 +139,12 @@ class _Listeners:
         return Secured(lambda: policy.current().client, _say)
 
 
-def check_security(settings: dict[str, str], clients: list[str], nodes: str | None) -> Security:
+def check_security(
+    settings: dict[str, str], clients: list[str], nodes: str | None, *, replicates: bool = False
+) -> Security:
     """Return the security of the listeners with these names. Raises `Refused`."""
     try:
-        return Security(BrokerConfig(settings), clients, nodes, _say)
+        return Security(BrokerConfig(settings), clients, nodes, _say, replicates=replicates)
     except SettingsError as error:
         raise Refused(str(error)) from None
 
@@ -160,7 +167,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
             "log.dirs": str(options.data.absolute()),
         } | options.settings
         broker = _broker(options, identity, storage, listeners, settings)
-        listeners.security.attach(broker.config, lambda: broker.image.users)
+        _follow_configs(broker, listeners.security)
         limits = _limits(broker, descriptors - descriptors // 2 - 16 - len(listeners.bound))
 
         async def serve() -> BaseException | None:
@@ -199,6 +206,18 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
         if error is None:
             stopped_cleanly(options.data)
         return error
+
+
+def _follow_configs(broker: Broker, security: Security) -> None:
+    """Give the configs to the listeners, and log those without an effect: now, and after each change."""
+
+    def changed(changes: Changes) -> None:
+        if any(kind == Resource.BROKER for kind, _ in changes.configs):
+            security.refresh()
+
+    Notices(broker.config, broker.metadata, partial(_say, "warning")).start()
+    security.attach(broker.config, lambda: broker.image.users)
+    broker.metadata.subscribe(changed)
 
 
 def _observe(options: Options, broker: Broker, server: Server, stack: contextlib.ExitStack) -> None:
@@ -247,7 +266,7 @@ def _broker(
         cluster_id=identity.cluster_id,
         endpoint=listeners.first,
         listeners=listeners.registered(),
-        node_endpoint=own.get(identity.node_id, options.node_listen),
+        node_endpoint=own.get(identity.node_id, options.node_advertise or options.node_listen),
         settings=settings,
         directory_id=identity.directory_id,
         voters=[

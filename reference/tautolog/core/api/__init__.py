@@ -58,6 +58,7 @@ CLIENTS = (
     "txn_offset_commit",
     "offset_for_leader_epoch",
     "describe_configs",
+    "alter_configs",
     "alter_replica_log_dirs",
     "describe_log_dirs",
     "delete_groups",
@@ -92,7 +93,6 @@ CONTROLLER = (
     "delete_topics",
     "create_acls",
     "delete_acls",
-    "alter_configs",
     "create_partitions",
     "alter_client_quotas",
     "elect_leaders",
@@ -108,6 +108,7 @@ CONTROLLER = (
 )
 
 OF_CONTROLLER = (
+    "alter_configs",
     "incremental_alter_configs",
     "broker_registration",
     "broker_heartbeat",

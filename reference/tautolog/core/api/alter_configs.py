@@ -6,37 +6,67 @@ Configs that the request does not name get their default. Use IncrementalAlterCo
 from __future__ import annotations
 
 from collections import Counter
+from typing import cast
 
-from tautolog.core.api.incremental_alter_configs import TWICE
+from tautolog.core.api.incremental_alter_configs import TWICE, tried
 from tautolog.core.controller import config_changes
 from tautolog.core.controller.creation import Refusal
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages._base import Message
 from tautolog.core.messages.alter_configs import (
     AlterConfigsRequest,
+    AlterConfigsResource,
     AlterConfigsResourceResponse,
     AlterConfigsResponse,
 )
-from tautolog.core.node import Peer, Request
+from tautolog.core.node import CONTROLLERS, Peer, Request
 from tautolog.core.services import Services
 
 KEY = 33
 VERSIONS = (0, 2)
 
 
-def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
-    """Replace the configs of each resource, or answer with an error for it."""
+def handle(broker: Services, peer: Peer, request: Request) -> AlterConfigsResponse | None:
+    """Try the security configs of this broker, and let the active controller replace the configs of each resource."""
     body = request.body
     assert isinstance(body, AlterConfigsRequest)
-    controller = broker.controller
+    if peer.listener == CONTROLLERS:
+        responses = [_replace(broker, resource, validate_only=body.validate_only) for resource in body.resources]
+        broker.controller.answer(request.token, AlterConfigsResponse(0, responses))
+        return None
     counts = Counter((resource.resource_type, resource.resource_name) for resource in body.resources)
-    responses = []
-    for resource in body.resources:
-        kind, name = resource.resource_type, resource.resource_name
-        now = config_changes.set_on(controller.image, kind, name)
-        changes = config_changes.replaced(now, [(config.name, config.value) for config in resource.configs])
-        refusal: Refusal | None = TWICE
-        if counts[kind, name] == 1:
-            refusal = controller.alter_configs(kind, name, changes, validate_only=body.validate_only)
-        error, text = refusal or (ErrorCode.NONE, None)
-        responses.append(AlterConfigsResourceResponse(error, text, kind, name))
-    controller.answer(request.token, AlterConfigsResponse(0, responses))
+    refusals = [
+        TWICE if counts[resource.resource_type, resource.resource_name] > 1 else _try(broker, resource)
+        for resource in body.resources
+    ]
+    pairs = list(zip(body.resources, refusals, strict=True))
+
+    def merge(answer: Message) -> AlterConfigsResponse:
+        changed = iter(cast("AlterConfigsResponse", answer).responses)
+        return AlterConfigsResponse(0, [_answer(one, refusal) if refusal else next(changed) for one, refusal in pairs])
+
+    others = [resource for resource, refusal in pairs if refusal is None]
+    if not others:
+        return merge(AlterConfigsResponse(0, []))
+    broker.forward(peer, request, AlterConfigsRequest(others, body.validate_only), merge)
+    return None
+
+
+def _try(broker: Services, resource: AlterConfigsResource) -> Refusal | None:
+    kind, name = resource.resource_type, resource.resource_name
+    now = config_changes.set_on(broker.image, kind, name)
+    changes = config_changes.replaced(now, [(config.name, config.value) for config in resource.configs])
+    # The request must repeat each value that is to stay, so a repeated value is no change.
+    return tried(broker, kind, name, [change for change in changes if now.get(change.name) != change.value])
+
+
+def _replace(broker: Services, resource: AlterConfigsResource, *, validate_only: bool) -> AlterConfigsResourceResponse:
+    kind, name = resource.resource_type, resource.resource_name
+    now = config_changes.set_on(broker.controller.image, kind, name)
+    changes = config_changes.replaced(now, [(config.name, config.value) for config in resource.configs])
+    return _answer(resource, broker.controller.alter_configs(kind, name, changes, validate_only=validate_only))
+
+
+def _answer(resource: AlterConfigsResource, refusal: Refusal | None) -> AlterConfigsResourceResponse:
+    error, text = refusal or (ErrorCode.NONE, None)
+    return AlterConfigsResourceResponse(error, text, resource.resource_type, resource.resource_name)

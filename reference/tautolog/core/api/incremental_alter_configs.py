@@ -13,7 +13,7 @@ from typing import cast
 
 from tautolog.core.configs import loggers
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.controller.config_changes import Change, Operation, check_changes
+from tautolog.core.controller.config_changes import Change, Operation, check_changes, unusable_security
 from tautolog.core.controller.creation import Refusal
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
@@ -51,6 +51,8 @@ def handle(broker: Services, peer: Peer, request: Request) -> IncrementalAlterCo
                 broker, resource.resource_name, _changes(resource), validate_only=body.validate_only
             )
             done[number] = _answer(resource, refusal)
+        elif refusal := tried(broker, resource.resource_type, resource.resource_name, _changes(resource)):
+            done[number] = _answer(resource, refusal)
         else:
             others.append(resource)
     if not others:
@@ -63,6 +65,13 @@ def handle(broker: Services, peer: Peer, request: Request) -> IncrementalAlterCo
 
     broker.forward(peer, request, IncrementalAlterConfigsRequest(others, body.validate_only), merge)
     return None
+
+
+def tried(broker: Services, kind: int, name: str, changes: Sequence[Change]) -> Refusal | None:
+    """Return a refusal if the changes have security configs that this broker cannot load."""
+    if kind != Resource.BROKER:
+        return None
+    return unusable_security(broker.image, broker.config, broker.node_id, name, changes)
 
 
 def _alter(broker: Services, resource: AlterConfigsResource, *, validate_only: bool) -> AlterConfigsResourceResponse:

@@ -7,11 +7,11 @@ change, so reading a config is one dictionary lookup.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 
-from tautolog.core.configs import definitions
-from tautolog.core.configs.definitions import BadValue, Source
+from tautolog.core.configs import definitions, support
+from tautolog.core.configs.definitions import Definition, Source
 from tautolog.core.errors import InvariantBroken
 
 REPLICATION_FACTORS: Final = (
@@ -22,8 +22,6 @@ REPLICATION_FACTORS: Final = (
 )
 """These configs must not be larger than the number of brokers. Otherwise their topics cannot be created."""
 
-_SECURITY: Final = ("ssl.", "sasl.", "principal.", "connection.failed.", "connections.max.reauth.")
-
 
 class BrokerConfig:
     """Typed access to broker configs, with Kafka's names. `settings` are the values from the start."""
@@ -33,28 +31,36 @@ class BrokerConfig:
         self._for_all: Mapping[str, str] = {}
         self._for_this: Mapping[str, str] = {}
         self._read: dict[str, Any] = {}
+        self.try_security: Callable[[BrokerConfig, Collection[str]], str | None] = lambda _config, _names: None
+        """Gets the configs after a change and the names that it sets. Returns why the listeners cannot use them, or None.
+
+        The server replaces this function, because only it can read keys and certificates.
+        """
 
     @staticmethod
     def check(settings: Mapping[str, str]) -> str | None:
-        """Return a sentence about the first unknown name or invalid value, or None."""
-        known = definitions.broker()
+        """Return a sentence about the first unknown name, or the first value that is invalid or refused. Or return None."""
         for name, text in settings.items():
-            definition = known.get(definitions.base_name(name))
-            if definition is None:
+            if definitions.base_name(name) not in definitions.broker():
                 return f"Unknown broker config name: {name}"
             try:
                 text.encode()
-                definitions.check_for_broker(definition, text)
             except UnicodeEncodeError:
                 return f"The value of {name} is not valid UTF-8"
-            except BadValue as error:
-                return str(error)
+            if problem := support.problem(name, text, running=False):
+                return problem
         return None
 
     def change(self, *, for_all: Mapping[str, str], for_this: Mapping[str, str]) -> None:
         """Apply configs that were set at run time: for all brokers (source 3) and for this one (source 2)."""
         self._for_all, self._for_this = for_all, for_this
         self._read.clear()
+
+    def with_own(self, for_this: Mapping[str, str]) -> BrokerConfig:
+        """Return the configs that this broker would have if these were set on it."""
+        other = BrokerConfig(self._static)
+        other.change(for_all=self._for_all, for_this=for_this)
+        return other
 
     def all_layers(self) -> list[tuple[Source, Mapping[str, str]]]:
         """Return the four places with their values, the most important first."""
@@ -105,6 +111,7 @@ class BrokerConfig:
         """Return the security configs of a listener, or of one of its SASL mechanisms.
 
         A config with the prefix of the listener overrides the config without it. The result is the same object until a change.
+        It lacks the stored values that are refused today.
         """
         own = f"listener.name.{listener.lower()}."
         exact = f"{own}{mechanism.lower()}." if mechanism else own
@@ -116,8 +123,8 @@ class BrokerConfig:
                     at_start = source in {Source.STATIC_BROKER, Source.DEFAULT}
                     for name, text in layer.items():
                         base = name.removeprefix(prefix) if name.startswith(prefix) else ""
-                        known = definitions.broker().get(base) if base.startswith(_SECURITY) else None
-                        if known is not None and (at_start or known.mode != "static"):
+                        known = definitions.broker().get(base) if base.startswith(support.SECURITY) else None
+                        if known is not None and (at_start or not _ignored(name, known, text)):
                             found[base] = text if known.sensitive else known.shown(text) or ""
         return found
 
@@ -129,3 +136,7 @@ class BrokerConfig:
             value = None if text is None else definitions.broker()[name].read(text)
             self._read[name] = value
             return value
+
+
+def _ignored(name: str, definition: Definition, text: str) -> bool:
+    return definition.mode == "static" or support.problem(name, text, running=True) is not None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from enum import IntEnum
+from enum import Enum, IntEnum
 from functools import cache
 from ipaddress import ip_address
 
@@ -36,6 +36,16 @@ class Resource(IntEnum):
     BROKER_LOGGER = 8
     CLIENT_METRICS = 16
     GROUP = 32
+
+
+class Effect(Enum):
+    """What a config does in Tautolog."""
+
+    WORKS = "works"
+    UNUSED = "unused"
+    """It tunes something that Tautolog does not have. The log names it."""
+    REFUSED = "refused"
+    """It asks for a guarantee that Tautolog does not give. Only values that ask for nothing are accepted."""
 
 
 TYPE_CODES = {
@@ -75,10 +85,12 @@ class BadValue(ValueError):  # noqa: N818  # describes the value
 class Definition:
     """One config and its valid values."""
 
-    __slots__ = ("check", "default", "importance", "internal", "mode", "name", "synonyms", "type")
+    __slots__ = ("check", "default", "effect", "importance", "internal", "mode", "name", "rule", "synonyms", "type")
 
     def __init__(self, line: str, *, of_broker: bool) -> None:
         cells = line.split("|")
+        effect, _, self.rule = cells.pop(1).partition(" ")
+        self.effect = Effect(effect)
         self.name = cells[0]
         self.type = cells[1]
         self.default = None if cells[2] == "~" else cells[2]
@@ -135,12 +147,22 @@ def base_name(name: str) -> str:
 def check_for_broker(definition: Definition, text: str) -> None:
     """Check the value of a broker config. Topics and groups must be able to inherit it. Raises `BadValue`."""
     definition.read(text)
-    for other in (*topic().values(), *group().values()):
-        if other.synonyms[:1] == [definition.name] and other.type == definition.type:
-            try:
-                other.read(text)
-            except BadValue as error:
-                raise BadValue(definition, text, error.problem) from None
+    for other in _heirs().get(definition.name, ()):
+        try:
+            other.read(text)
+        except BadValue as error:
+            raise BadValue(definition, text, error.problem) from None
+
+
+@cache
+def _heirs() -> Mapping[str, list[Definition]]:
+    """The topic and group configs that inherit the value of each broker config as it is, without another unit."""
+    heirs: dict[str, list[Definition]] = {}
+    for heir in (*topic().values(), *group().values()):
+        for name in heir.synonyms:
+            if broker()[name].type == heir.type:
+                heirs.setdefault(name, []).append(heir)
+    return heirs
 
 
 def trim(text: str) -> str:
@@ -309,3 +331,12 @@ def group() -> Mapping[str, Definition]:
 def client_metrics() -> Mapping[str, Definition]:
     """The three configs of a client metrics subscription."""
     return _table(tables.CLIENT_METRICS)
+
+
+def of(kind: int) -> Mapping[str, Definition]:
+    """All configs of a type of resource."""
+    if kind == Resource.TOPIC:
+        return topic()
+    if kind == Resource.BROKER:
+        return broker()
+    return group() if kind == Resource.GROUP else client_metrics()

@@ -3,6 +3,8 @@
 The functions read the image and change nothing. AlterConfigs and IncrementalAlterConfigs both become a list of
 changes for one resource. Error codes and messages are Kafka's: an invalid config of a topic, group or subscription
 is INVALID_CONFIG, that of a broker is INVALID_REQUEST. Brokers also accept unknown names.
+
+Only the values that a request changes are checked. So a stored value that is refused today does not block other changes.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from tautolog.core.configs import definitions
+from tautolog.core.configs import definitions, support
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import BadValue, Definition, Resource, base_name
 from tautolog.core.controller.creation import Refusal, check_topic_configs
@@ -61,6 +63,11 @@ class _Wish(NamedTuple):
     now: Mapping[str, str]
     then: dict[str, str]
 
+    @property
+    def new(self) -> dict[str, str]:
+        """The configs that get another value."""
+        return {name: text for name, text in self.then.items() if self.now.get(name) != text}
+
 
 def _bad_request(text: str) -> Refusal:
     return Refusal(ErrorCode.INVALID_REQUEST, text)
@@ -81,7 +88,7 @@ def config_records(
     if malformed is not None:
         return malformed
     now = set_on(image, kind, resource)
-    then = _outcome(_definitions(kind), now, changes)
+    then = _outcome(definitions.of(kind), now, changes)
     if isinstance(then, Refusal):
         missing = _resource_problem(image, node_id, kind, resource)
         return missing or then
@@ -92,6 +99,29 @@ def config_records(
         return refusal
     changed = (name for name in dict.fromkeys([*now, *then]) if now.get(name) != then.get(name))
     return [ConfigRecord(kind, resource, name, then.get(name)) for name in changed]
+
+
+def unusable_security(
+    image: Image, config: BrokerConfig, node_id: int, resource: str, changes: Sequence[Change]
+) -> Refusal | None:
+    """Return a refusal if these changes of a broker have TLS or SASL configs that its listeners cannot load.
+
+    The broker that gets the request of the client calls this, because the controller does not have its files.
+    """
+    named = [change for change in changes if base_name(change.name).startswith(support.SECURITY)]
+    if not named or not resource:
+        return None
+    records = config_records(image, config, node_id, Resource.BROKER, resource, changes)
+    if isinstance(records, Refusal):
+        return records
+    written = [change.name for change in named if change.operation != Operation.DELETE]
+    if resource != str(node_id):
+        text = f"Unexpected broker id, expected {node_id}, but received {resource}: only that broker can try the change"
+        return _bad_request(text) if written else None
+    then = _outcome(definitions.broker(), set_on(image, Resource.BROKER, resource), changes)
+    assert not isinstance(then, Refusal)
+    problem = config.try_security(config.with_own(then), written)
+    return None if problem is None else _bad_request(f"The change cannot be used: {problem}")
 
 
 def no_longer_eligible(
@@ -140,14 +170,6 @@ def set_on(image: Image, kind: int, resource: str) -> Mapping[str, str]:
         topic = image.topics.get(resource)
         return {} if topic is None else topic.configs
     return image.configs.get((kind, resource), {})
-
-
-def _definitions(kind: int) -> Mapping[str, Definition]:
-    if kind == Resource.TOPIC:
-        return definitions.topic()
-    if kind == Resource.BROKER:
-        return definitions.broker()
-    return definitions.group() if kind == Resource.GROUP else definitions.client_metrics()
 
 
 def _outcome(
@@ -213,7 +235,7 @@ def _check_topic(wish: _Wish) -> Refusal | None:
 
 def _check_broker(wish: _Wish) -> Refusal | None:
     known = definitions.broker()
-    found = {name: known.get(base_name(name)) for name in wish.then}
+    found = {name: known.get(base_name(name)) for name in wish.new}
     static = [name for name, d in found.items() if d is not None and d.mode == "static"]
     if static:
         return _bad_request(f"Cannot update these configs dynamically: [{', '.join(static)}]")
@@ -225,12 +247,9 @@ def _check_broker(wish: _Wish) -> Refusal | None:
     if secret:
         text = "These security configs can be dynamically updated only per-listener using the listener prefix"
         return _bad_request(f"{text}: [{', '.join(secret)}]")
-    try:
-        for name, definition in found.items():
-            if definition is not None:
-                definitions.check_for_broker(definition, wish.then[name])
-    except BadValue as error:
-        return _bad_request(str(error))
+    for name, text in wish.new.items():
+        if problem := support.problem(name, text, running=True):
+            return _bad_request(problem)
     if wish.resource and wish.now.get(MIN_INSYNC) != wish.then.get(MIN_INSYNC):
         return _bad_config(f"Broker-level {MIN_INSYNC} cannot be altered while ELR is enabled.")
     if not wish.resource and MIN_INSYNC in wish.now and MIN_INSYNC not in wish.then:
@@ -256,14 +275,16 @@ _PER_LISTENER: Final = ("ssl.keystore.", "ssl.truststore.", "ssl.key.")
 
 def _check_group(wish: _Wish) -> Refusal | None:
     known = definitions.group()
-    for name in sorted(wish.then):
+    for name in sorted(wish.new):
         if name not in known:
             return _bad_config(f"Unknown group config name: {name}")
-    for name, text in wish.then.items():
+    for name, text in wish.new.items():
         try:
             value = known[name].read(text)
         except BadValue as error:
             return _bad_config(str(error))
+        if refused := support.refusal(name, known[name], text, running=True):
+            return _bad_config(refused)
         if name == "errors.deadletterqueue.topic.name" and str(value).startswith("__"):
             return _bad_config(f"{name} must not begin with '__': such names are for internal topics")
         if type(value) is not int:

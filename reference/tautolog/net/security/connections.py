@@ -21,6 +21,7 @@ from tautolog.core.security import audit
 from tautolog.core.security.scram import LoginError
 from tautolog.net.connection import Connection, State
 from tautolog.net.listener import Listener
+from tautolog.net.security.mechanisms import unexpected
 from tautolog.net.security.names import distinguished_name
 from tautolog.net.security.policy import Policy
 from tautolog.net.security.tls import explain
@@ -103,7 +104,8 @@ class SecureConnection(CheckedConnection):
 
     def _begin_login(self) -> None:
         self._deadline_ms = self.last_ms + LOGIN_MS
-        self._frame_limit = min(LOGIN_FRAME_BYTES, int(self._policy.settings().get("sasl.server.max.receive.size", 0)))
+        most = int(self._policy.settings().get("sasl.server.max.receive.size", 0))
+        self._frame_limit = most if 0 <= most < LOGIN_FRAME_BYTES else LOGIN_FRAME_BYTES  # -1 means no limit
         self._logins[self] = None
         if len(self._logins) > MOST_LOGINS:
             oldest = next(iter(self._logins))
@@ -136,11 +138,12 @@ class SecureConnection(CheckedConnection):
             assert self._loaded.rules is not None
             try:
                 certificate: Any = tls.getpeercert()
-            except ValueError:
-                raise LoginError("the certificate cannot be read") from None
-            self._end_login(
-                self._loaded.rules.user(distinguished_name(certificate["subject"])) if certificate else None
-            )
+                user = self._loaded.rules.user(distinguished_name(certificate["subject"])) if certificate else None
+            except LoginError:
+                raise
+            except Exception as error:  # noqa: BLE001  # an odd certificate must not stop the node
+                raise unexpected(error) from None
+            self._end_login(user)
             self._check(self.last_ms)
 
     # bytes

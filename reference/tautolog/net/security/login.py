@@ -9,6 +9,8 @@
 Any other request closes the connection, and is not decoded. A second login must have the same mechanism and the same user. A
 connection has one attempt: a failure is answered after `connection.failed.authentication.delay.ms`, and closes it. The client does not
 learn the reason, but the audit log has it. After SaslHandshake version 0, the messages of SASL are frames without a header.
+
+A refused token first gets the error challenge of RFC 7628. A request that waits for records or for a group ends with its login.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ from tautolog.net.answers import OpenRequest
 from tautolog.net.connection import Connection, State
 from tautolog.net.listener import Listener
 from tautolog.net.security.connections import CheckedConnection, SecureConnection
-from tautolog.net.security.mechanisms import Exchange, Step, Success, advance
+from tautolog.net.security.mechanisms import INVALID_TOKEN, Exchange, Step, Success, TokenError, advance
 from tautolog.net.security.policy import Policy
 from tautolog.net.security.settings import SASL_AUTHENTICATE, SASL_HANDSHAKE
 from tautolog.wire.codec import API_VERSIONS, decode_request
@@ -39,6 +41,8 @@ MOST_API_VERSIONS: Final = 4
 """A client repeats ApiVersions if the broker does not know its version."""
 LONGEST_LOGIN_MS: Final = 2**31 - 1
 """Some clients keep the lifetime in a timer of 32 bits."""
+WAITING: Final = frozenset({1, 11, 14, 78})
+"""Fetch, JoinGroup, SyncGroup and ShareFetch: the client decides how long they wait, and their answers have new data."""
 
 
 def connections_of(policy: Policy) -> Callable[[Listener], Connection]:
@@ -66,7 +70,16 @@ class _WithoutHeader(OpenRequest):
 class SaslConnection(SecureConnection):
     """A connection of a SASL listener."""
 
-    __slots__ = ("_asked", "_exchange", "_expires_ms", "_mechanism", "_waiting", "_without_header")
+    __slots__ = (
+        "_asked",
+        "_challenged",
+        "_exchange",
+        "_expires_ms",
+        "_expiry",
+        "_mechanism",
+        "_waiting",
+        "_without_header",
+    )
 
     def __init__(self, policy: Policy, logins: dict[SecureConnection, None], listener: Listener) -> None:
         super().__init__(policy, logins, listener)
@@ -74,14 +87,17 @@ class SaslConnection(SecureConnection):
         self._mechanism = ""
         self._without_header = False
         self._exchange: Exchange | None = None
+        self._challenged = False
         self._expires_ms: int | None = None
+        self._expiry: asyncio.TimerHandle | None = None
         self._waiting: asyncio.Future[Step] | asyncio.TimerHandle | None = None
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Also drop the work for an incomplete login."""
-        if self._waiting is not None:
-            self._waiting.cancel()
-        self._waiting = self._exchange = None
+        for pending in (self._waiting, self._expiry):
+            if pending is not None:
+                pending.cancel()
+        self._waiting = self._expiry = self._exchange = None
         super().connection_lost(exc)
 
     def _request(self, now: Instant, frame: memoryview) -> None:
@@ -135,6 +151,10 @@ class SaslConnection(SecureConnection):
 
     def _authenticate(self, request: OpenRequest, body: SaslAuthenticateRequest) -> None:
         mechanism = self._loaded.mechanisms[self._mechanism]
+        if self._challenged:
+            failed = SaslAuthenticateResponse(ErrorCode.SASL_AUTHENTICATION_FAILED, INVALID_TOKEN.decode())
+            self._end_later(request, failed)
+            return
         if self._exchange is not None:
             self._answer(request, advance(self._exchange, bytes(body.auth_bytes)))
             return
@@ -154,6 +174,11 @@ class SaslConnection(SecureConnection):
             request.answer(SaslAuthenticateResponse(ErrorCode.NONE, None, step))
             return
         self._exchange = None
+        if isinstance(step, TokenError):
+            self._audit(step)  # now, because the client may never answer
+            self._challenged = True
+            request.answer(SaslAuthenticateResponse(ErrorCode.NONE, None, INVALID_TOKEN))
+            return
         if isinstance(step, LoginError):
             text = f"Authentication failed: invalid credentials for {self._mechanism}"
             self._fail(request, SaslAuthenticateResponse(ErrorCode.SASL_AUTHENTICATION_FAILED, text), step)
@@ -173,10 +198,21 @@ class SaslConnection(SecureConnection):
             left_ms = max(success.expires_ms - now.wall_ms, 1000)  # the allowed clock skew accepts a late token
             lifetime_ms = min(lifetime_ms or LONGEST_LOGIN_MS, left_ms)
         self._expires_ms = now.monotonic_ms + lifetime_ms if lifetime_ms else None
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self._expiry = self._listener.loop.call_later(lifetime_ms / 1000, self._expire) if lifetime_ms else None
         return lifetime_ms
+
+    def _expire(self) -> None:
+        """An idle connection stays, because its client may log in again before its next request."""
+        if any(request.key in WAITING and request.answer_bytes is None for request in self._answers.open):
+            self.deny(LoginError("the login has expired"))
 
     def _fail(self, request: OpenRequest, answer: Message, error: LoginError) -> None:
         self._audit(error)
+        self._end_later(request, answer)
+
+    def _end_later(self, request: OpenRequest, answer: Message) -> None:
         delay_ms = int(self._policy.settings().get("connection.failed.authentication.delay.ms", 0))
         self._waiting = self._listener.loop.call_later(delay_ms / 1000, self._end_with, request, answer)
 

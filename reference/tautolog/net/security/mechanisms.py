@@ -10,7 +10,7 @@ import hmac
 import re
 import secrets
 from collections.abc import Callable, Generator, Mapping
-from typing import NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from tautolog.core.metadata.records import UserScramCredentialRecord
 from tautolog.core.security import scram
@@ -26,6 +26,14 @@ class Success(NamedTuple):
     user: str
     last: bytes = b""
     expires_ms: int | None = None
+
+
+INVALID_TOKEN: Final = b'{"status":"invalid_token"}'
+"""The challenge after a refused token (RFC 7628, 3.2.2)."""
+
+
+class TokenError(LoginError):
+    """A token is refused. The client gets `INVALID_TOKEN`, and the login fails after its next message."""
 
 
 Exchange: TypeAlias = Generator[bytes, bytes, Success]
@@ -48,7 +56,14 @@ def advance(exchange: Exchange, message: bytes | None) -> Step:
         success: Success = end.value
         return success
     except LoginError as error:
-        return LoginError(str(error), error.user)  # without the traceback, which has the password
+        return type(error)(str(error), error.user)  # without the traceback, which has the password
+    except Exception as error:  # noqa: BLE001  # a peer without a login must not be able to stop the node
+        return unexpected(error)
+
+
+def unexpected(error: Exception) -> LoginError:
+    """Turn any other exception of a login into a refusal. Its text is left out, because it may quote a secret."""
+    return LoginError(f"the login cannot be checked: {type(error).__name__}")
 
 
 def with_scram(mechanism: scram.Mechanism, users: Users, first: bytes) -> Exchange:
@@ -86,7 +101,10 @@ def with_token(check: Callable[[bytes], tuple[str, int]], first: bytes) -> Excha
     found = re.match(rb"[ny],(?:a=([^,]+))?,\x01(?:(?!auth=)[^\x01]+\x01)*auth=(?i:bearer) +([^\x01 ]+)\x01", first)
     if found is None:
         raise LoginError("the message is not valid OAUTHBEARER")
-    user, expires_ms = check(found[2])
+    try:
+        user, expires_ms = check(found[2])
+    except LoginError as error:
+        raise TokenError(str(error), error.user) from None
     if found[1] is not None and found[1].decode("utf-8", "replace") != user:
         raise LoginError("the authorization id is another user", user)
     return Success(user, b"", expires_ms)

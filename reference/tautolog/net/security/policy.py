@@ -1,26 +1,30 @@
 """The security of the listeners of one node, from its configs.
 
 Wrong configs raise `SettingsError` at the start. Later, each new connection checks whether a config or a PEM file has changed. So
-certificates are renewed without a restart. If the new state cannot be used, the old one stays, and the log has one warning.
+certificates are renewed without a restart. What cannot be used keeps its old state, and the log has one warning for it.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import secrets
 import ssl
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from tautolog.core.configs import support
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.configs.definitions import Source
+from tautolog.core.configs.definitions import Source, base_name
+from tautolog.core.node import CONTROLLERS
 from tautolog.core.security import scram
 from tautolog.net.node import Say
-from tautolog.net.security import tls
+from tautolog.net.security import renewal, tls
 from tautolog.net.security.client import MECHANISMS, ClientSecurity
 from tautolog.net.security.mechanisms import Mechanism, Users, with_plain, with_scram, with_token
 from tautolog.net.security.names import MappingRules
+from tautolog.net.security.renewal import Views
 from tautolog.net.security.settings import OAUTHBEARER, PLAIN, SecurityProtocol, Settings, SettingsError, jaas_options
 
 if TYPE_CHECKING:
@@ -28,26 +32,24 @@ if TYPE_CHECKING:
 
 _FILES: Final = ("ssl.keystore.location", "ssl.key.location", "ssl.truststore.location")
 _OF_AUTHORIZER: Final = ("super.users", "allow.everyone.if.no.acl.found")
-_CLASSES: Final = (
-    "principal.builder.class",
-    "sasl.server.callback.handler.class",
-    "sasl.oauthbearer.jwt.validator.class",
-)
+_OF_SASL: Final = ("sasl.", "connections.max.reauth.ms")
 
 
 class Security:
     """The policies of all listeners by name. `nodes` is the name of the listener for other nodes.
 
-    They are checked before the broker exists. `attach` then connects them to its configs and its users.
+    They are checked before the broker exists. `attach` then connects them to its configs and its users. `replicates` says that the
+    configs name other nodes.
     """
 
-    def __init__(self, config: BrokerConfig, clients: Sequence[str], nodes: str | None, say: Say) -> None:
+    def __init__(
+        self, config: BrokerConfig, clients: Sequence[str], nodes: str | None, say: Say, *, replicates: bool = False
+    ) -> None:
         self.config = config
         self.say = say
         self._nodes = nodes
         self.users: Users = dict
-        self.configured_users = False
-        """Whether `sasl.jaas.config` of a listener for clients has users."""
+        self._said: set[tuple[str, str]] = set()
         self.policies = {name: Policy(self, name, for_nodes=name == nodes) for name in filter(None, (*clients, nodes))}
         if bool(config.get_str("first.user.name")) != bool(config.get_str("first.user.password")):
             raise SettingsError("first.user.name and first.user.password belong together: set both")
@@ -57,33 +59,65 @@ class Security:
                 f"clients must log in, but anybody could act as a node on the listener {nodes}: "
                 f"give it SASL or ssl.client.auth=required, or set allow.anonymous.listeners={nodes}"
             )
+        for name, reason in self._unencrypted_replication() if replicates else ():
+            raise SettingsError(f"{name}={config.get_str(name)} is refused: {reason}; give that listener TLS")
+        _refuse_mistyped_map(config, clients, nodes)
+
+    @property
+    def configured_users(self) -> bool:
+        """Whether `sasl.jaas.config` of a listener for clients has had users."""
+        return any(policy.has_users for policy in self.policies.values())
 
     def attach(self, config: BrokerConfig, users: Users) -> None:
         """Follow the configs and the users of the running broker."""
         self.config, self.users = config, users
+        config.try_security = self._try
         for policy in self.policies.values():
             policy.start()
-        for name, reason in self._without_effect():
-            self.say("warning", f"{name} has no effect: {reason}")
+        self.refresh()
+
+    def refresh(self) -> None:
+        """Use the present configs, and warn of those that are new and have no effect."""
+        for policy in self.policies.values():
+            policy.current()
+        found = dict.fromkeys(self._without_effect())
+        for name, reason in found:
+            if (name, reason) not in self._said:
+                self.say("warning", f"{name} has no effect: {reason}")
+        self._said = set(found)
+
+    def _try(self, config: BrokerConfig, written: Collection[str]) -> str | None:
+        problems = (policy.problem_with(config, written) for policy in self.policies.values())
+        return next(filter(None, problems), None)
 
     def _without_effect(self) -> Iterator[tuple[str, str]]:
         """The configs that ask for a protection which this node does not have, each with the reason."""
         config = self.config
-        prefixes = tuple(f"listener.name.{name.lower()}." for name in self.policies)
-        for name in dict(config.all_layers())[Source.STATIC_BROKER]:
-            if name.startswith("listener.name.") and not name.startswith(prefixes):
+        prefixes = {f"listener.name.{name.lower()}.": policy for name, policy in self.policies.items()}
+        for name in (name for source, layer in config.all_layers() if source is not Source.DEFAULT for name in layer):
+            base = base_name(name)
+            meant = [policy for prefix, policy in prefixes.items() if base == name or name.startswith(prefix)]
+            if not meant:
                 yield name, f"the listeners have the prefixes {' '.join(prefixes)}"
-            if name in _OF_AUTHORIZER and not config.get_str("authorizer.class.name"):
+            elif name in _OF_AUTHORIZER and not config.get_str("authorizer.class.name"):
                 yield name, "without authorizer.class.name, each client may do everything"
-        for prefix, policy in zip(prefixes, self.policies.values(), strict=True):
-            if policy.ignores_client_auth():
+            elif base.startswith("ssl.") and not any(policy.protocol.tls for policy in meant):
+                yield name, _lacks("TLS", meant)
+            elif base.startswith(_OF_SASL) and not any(policy.protocol.sasl for policy in meant):
+                yield name, _lacks("SASL", meant)
+        for prefix, policy in prefixes.items():
+            if policy.ignores_client_auth(config):
                 yield "ssl.client.auth", f"the listener {policy.name} has SASL, so it needs {prefix}ssl.client.auth"
+        yield from self._unencrypted_replication()
+
+    def _unencrypted_replication(self) -> Iterator[tuple[str, str]]:
+        """The configs that ask for TLS between the brokers in vain, each with the reason."""
         if self._nodes and not self.policies[self._nodes].protocol.tls:
-            reason = f"all traffic between nodes uses the listener {self._nodes}, which has no TLS"
-            named = self.policies.get(config.get_str("inter.broker.listener.name").upper())
+            reason = f"{support.RULES['replication-tls'].reason}, {self._nodes}, which has no TLS"
+            named = self.policies.get(self.config.get_str("inter.broker.listener.name").upper())
             if named and named.protocol.tls:
                 yield "inter.broker.listener.name", reason
-            if config.get_str("security.inter.broker.protocol").endswith("SSL"):
+            if self.config.get_str("security.inter.broker.protocol").endswith("SSL"):
                 yield "security.inter.broker.protocol", reason
 
 
@@ -108,12 +142,19 @@ class Policy:
         self._tokens: Tokens | None = None
         self._started = False
         self._loaded = Loaded(None, None, {}, None)
+        self._errors: dict[str, str] = {}
+        self.has_users = False
         if self.protocol is not SecurityProtocol.PLAINTEXT:
             self._version = self._present_version()
+            used = self._views(security.config)
             try:
-                self._loaded = self._load()
+                loaded = self._load(used)
             except SettingsError as error:
                 raise SettingsError(f"listener {name}: {error}") from None
+            for part in (renewal.KEYSTORE, renewal.TRUSTSTORE):
+                with contextlib.suppress(SettingsError):  # a truststore that nothing needs does not stop the start
+                    used = renewal.with_contents(used, part)
+            self._use(used, loaded)
         context = self._loaded.tls
         self.needs_login = self.protocol.sasl or (context is not None and context.verify_mode is ssl.CERT_REQUIRED)
 
@@ -133,22 +174,64 @@ class Policy:
             return False  # a change of `ssl.client.auth` must not undo the check at the start
         return self._open or not (self._security.configured_users or self._security.users())
 
-    def ignores_client_auth(self) -> bool:
+    def ignores_client_auth(self, config: BrokerConfig) -> bool:
         """KIP-684: `ssl.client.auth` without the prefix applies only to listeners without SASL."""
-        own = self._security.config.text(f"listener.name.{self.name.lower()}.ssl.client.auth")
-        return self.protocol is SecurityProtocol.SASL_SSL and not own and self.settings()["ssl.client.auth"] != "none"
+        own = config.text(f"listener.name.{self.name.lower()}.ssl.client.auth")
+        wanted = config.security_of(self.name)["ssl.client.auth"]
+        return self.protocol is SecurityProtocol.SASL_SSL and not own and wanted != "none"
 
     def current(self) -> Loaded:
         """Return the state for a new connection."""
         if self.protocol is not SecurityProtocol.PLAINTEXT:
             before, self._version = self._version, self._present_version()
             if before != self._version:
-                try:
-                    self._loaded = self._load()
-                    self._security.say("info", f"listener {self.name}: has read its configs and certificates again")
-                except SettingsError as error:
-                    self._security.say("warning", f"listener {self.name}: {error}; it keeps its old configuration")
+                self._renew()
         return self._loaded
+
+    def problem_with(self, config: BrokerConfig, written: Collection[str]) -> str | None:
+        """Return why this listener could not use `config`, in which a change has set the names `written`. This changes nothing.
+
+        An error that the listener has already does not count, unless the change sets one of its configs.
+        """
+        if self.protocol is SecurityProtocol.PLAINTEXT:
+            return None
+        self.current()
+        prefix = f"listener.name.{self.name.lower()}."
+        own = (name for name in written if name.startswith(prefix) or name == base_name(name))
+        parts = {renewal.part_of(base_name(name)) for name in own}
+        _, _, errors = renewal.renewed(self._used, self._views(config), self._load)
+        new = (error for part, error in errors.items() if part in parts or part not in self._errors)
+        return next((f"listener {self.name}: {error}" for error in new), None)
+
+    def _renew(self) -> None:
+        used, loaded, errors = renewal.renewed(self._used, self._views(self._security.config), self._load)
+        if loaded is not None:
+            self._use(used, loaded)
+            self._security.say("info", f"listener {self.name}: has read its configs and certificates again")
+        for part, error in errors.items():
+            if self._errors.get(part) != error:
+                self._security.say(
+                    "warning", f"listener {self.name}: {error}; it keeps its old configuration of {part}"
+                )
+        self._errors = errors
+
+    def _use(self, used: Views, loaded: Loaded) -> None:
+        self._used, self._loaded = used, loaded
+        self.has_users |= not self._for_nodes and PLAIN in loaded.mechanisms and bool(_passwords(used[PLAIN]))
+
+    def _views(self, config: BrokerConfig) -> Views:
+        """The configs that this listener needs for its protocol."""
+        views = {
+            key: {
+                name: text
+                for name, text in config.security_of(self.name, key).items()
+                if self.protocol.tls or not name.startswith("ssl.")
+            }
+            for key in ("", *MECHANISMS)
+        }
+        if self.ignores_client_auth(config):
+            views[""]["ssl.client.auth"] = "none"
+        return views
 
     def _present_version(self) -> list[object]:
         settings = self.settings()
@@ -158,32 +241,28 @@ class Policy:
             *(_stamp(settings[name]) for name in _FILES if name in settings),
         ]
 
-    def _load(self) -> Loaded:
-        settings = dict(self.settings())
-        _refuse_classes(settings)
+    def _load(self, views: Views) -> Loaded:
+        settings = views[""]
         context = rules = client = None
         mechanisms = {}
-        if self.ignores_client_auth():
-            settings["ssl.client.auth"] = "none"
         if self.protocol.tls:
             context = tls.server_context(settings)
             rules = MappingRules(settings.get("ssl.principal.mapping.rules", ""))
         if self._for_nodes:
-            client = self._client()
+            client = self._client(views)
             if client.mechanism is not None:
-                mechanisms[client.mechanism] = self._mechanism_of_nodes(client.mechanism, client)
+                mechanisms[client.mechanism] = _mechanism_of_nodes(client.mechanism, client, views[client.mechanism])
         elif self.protocol.sasl:
             names = settings.get("sasl.enabled.mechanisms", "").upper().replace(" ", "").split(",")
-            mechanisms = {name: self._mechanism(name) for name in names}
+            mechanisms = {name: self._mechanism(name, views) for name in names}
         return Loaded(context, rules, mechanisms, client)
 
-    def _mechanism(self, name: str) -> Mechanism:
+    def _mechanism(self, name: str, views: Views) -> Mechanism:
         if name not in MECHANISMS:
             raise SettingsError(
                 f"sasl.enabled.mechanisms has {name or 'no mechanism'}: choose from {', '.join(MECHANISMS)}"
             )
-        settings, security = self.settings(name), self._security
-        _refuse_classes(settings)
+        settings, security = views[name], self._security
         lifetime_ms = max(0, int(settings.get("connections.max.reauth.ms", 0)))
         users: Users = lambda: security.users()  # noqa: E731, PLW0108  # `attach` replaces the function
         if name == OAUTHBEARER:
@@ -191,7 +270,6 @@ class Policy:
             return Mechanism(partial(with_token, self._tokens.check), lifetime_ms)
         if name == PLAIN:
             passwords = _passwords(settings)
-            security.configured_users |= bool(passwords)
             return Mechanism(partial(with_plain, passwords, users), lifetime_ms, slow=not passwords)
         return Mechanism(partial(with_scram, scram.BY_NAME[name], users), lifetime_ms)
 
@@ -206,31 +284,32 @@ class Policy:
             raise SettingsError("OAUTHBEARER needs PyJWT: run pip install 'tautolog[oauth]'") from None
         return Tokens(self.settings(OAUTHBEARER), self._security.say)
 
-    def _client(self) -> ClientSecurity:
-        name = self.settings().get("sasl.mechanism.controller.protocol", "").upper()
+    def _client(self, views: Views) -> ClientSecurity:
+        name = views[""].get("sasl.mechanism.controller.protocol", "").upper()
         if self.protocol.sasl and name not in {PLAIN, *scram.BY_NAME}:
             raise SettingsError(f"sasl.mechanism.controller.protocol is {name}: choose {', '.join(MECHANISMS[:3])}")
-        return ClientSecurity({**self.settings(name), "security.protocol": self.protocol.name, "sasl.mechanism": name})
+        settings = views.get(name, views[""])
+        return ClientSecurity({**settings, "security.protocol": self.protocol.name, "sasl.mechanism": name})
 
-    def _mechanism_of_nodes(self, name: str, own: ClientSecurity) -> Mechanism:
-        """Nodes log in before they have the metadata log, so their users come from the configs. Their logins do not expire."""
-        passwords = {own.user: own.password} | _passwords(self.settings(name))
-        if name == PLAIN:
-            return Mechanism(partial(with_plain, passwords, dict), 0)
-        chosen = scram.BY_NAME[name]
-        users = {
-            user: {chosen.number: chosen.from_password(user, password, secrets.token_bytes(16))}
-            for user, password in passwords.items()
-        }
-        return Mechanism(partial(with_scram, chosen, lambda: users), 0)
+
+def _mechanism_of_nodes(name: str, own: ClientSecurity, settings: Settings) -> Mechanism:
+    """Nodes log in before they have the metadata log, so their users come from the configs. Their logins do not expire."""
+    passwords = {own.user: own.password} | _passwords(settings)
+    if name == PLAIN:
+        return Mechanism(partial(with_plain, passwords, dict), 0)
+    chosen = scram.BY_NAME[name]
+    users = {
+        user: {chosen.number: chosen.from_password(user, password, secrets.token_bytes(16))}
+        for user, password in passwords.items()
+    }
+    return Mechanism(partial(with_scram, chosen, lambda: users), 0)
 
 
 def protocol_of(config: BrokerConfig, listener: str, *, for_nodes: bool = False) -> SecurityProtocol:
     """Return the protocol of a listener. A listener with the name of a protocol needs no entry in the map."""
-    for entry in config.get_str("listener.security.protocol.map").split(","):
-        name, _, protocol = entry.partition(":")
-        if name.strip().upper() == listener:
-            return SecurityProtocol.read("listener.security.protocol.map", protocol)
+    protocols = _protocol_map(config)
+    if listener in protocols:
+        return SecurityProtocol.read("listener.security.protocol.map", protocols[listener])
     if listener in SecurityProtocol.__members__:
         return SecurityProtocol[listener]
     if for_nodes:
@@ -240,16 +319,30 @@ def protocol_of(config: BrokerConfig, listener: str, *, for_nodes: bool = False)
     )
 
 
+def _protocol_map(config: BrokerConfig) -> dict[str, str]:
+    entries = (entry.partition(":") for entry in config.get_str("listener.security.protocol.map").split(","))
+    return {name.strip().upper(): protocol.strip() for name, _, protocol in reversed(list(entries)) if name.strip()}
+
+
+def _refuse_mistyped_map(config: BrokerConfig, clients: Sequence[str], nodes: str | None) -> None:
+    """With `PLAINTXT:SASL_SSL`, the listener PLAINTEXT would be open to everybody, because its name is a protocol."""
+    protocols = _protocol_map(config)
+    if "PLAINTEXT" in clients and "PLAINTEXT" not in protocols:
+        for name in sorted(protocols.keys() - {*clients, nodes, CONTROLLERS, *SecurityProtocol.__members__}):
+            if protocols[name].upper() != "PLAINTEXT":
+                raise SettingsError(
+                    f"listener.security.protocol.map protects {name}, which is no listener, and lacks the listener "
+                    "PLAINTEXT: correct the name, or add PLAINTEXT:PLAINTEXT"
+                )
+
+
+def _lacks(what: str, policies: Sequence[Policy]) -> str:
+    return f"there is no {what} on the listener {' or '.join(policy.name for policy in policies)}"
+
+
 def _passwords(settings: Settings) -> dict[str, str]:
     options = jaas_options(settings).items()
     return {name.removeprefix("user_"): password for name, password in options if name.startswith("user_")}
-
-
-def _refuse_classes(settings: Settings) -> None:
-    """A Java class of the operator may refuse clients that Tautolog would accept. So it is not ignored."""
-    for name in _CLASSES:
-        if name in settings and not settings[name].startswith("org.apache.kafka.common.security."):
-            raise SettingsError(f"{name}={settings[name]}: Tautolog cannot run Java classes; remove this config")
 
 
 def _stamp(path: str) -> tuple[int, int, int] | None:

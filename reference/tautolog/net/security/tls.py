@@ -5,9 +5,13 @@ Keys and certificates are PEM, in files or in the configs themselves (KIP-651). 
 
 from __future__ import annotations
 
+import os
 import re
 import ssl
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 from typing import Final
 
 from tautolog.net.security.settings import Settings, SettingsError, read_file
@@ -41,6 +45,21 @@ def client_context(settings: Settings) -> ssl.SSLContext:
     return context
 
 
+def keystore(settings: Settings) -> Settings:
+    """Return configs that have the key and its certificates themselves, and not their files."""
+    if not _load_key(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), settings):
+        return {}
+    inline = _pem(settings, "ssl.keystore.key") + _pem(settings, "ssl.keystore.certificate.chain")
+    pem = inline or _pem(settings, "ssl.key.location") + _pem(settings, "ssl.keystore.location")
+    return {"ssl.keystore.key": pem, "ssl.key.password": settings.get("ssl.key.password", "")}
+
+
+def truststore(settings: Settings) -> Settings:
+    """Return configs that have the trusted certificates themselves, and not their file."""
+    trusted = _load_trusted(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), settings)
+    return {"ssl.truststore.certificates": trusted} if trusted else {}
+
+
 def explain(error: ssl.SSLError) -> str:
     """Describe a failure of TLS without the codes of OpenSSL."""
     if isinstance(error, ssl.SSLCertVerificationError):
@@ -72,10 +91,8 @@ def _load_key(context: ssl.SSLContext, settings: Settings) -> bool:
     inline = _pem(settings, "ssl.keystore.key") + _pem(settings, "ssl.keystore.certificate.chain")
     try:
         if inline:
-            with tempfile.NamedTemporaryFile("w", encoding="utf-8") as file:  # `ssl` reads keys only from files
-                file.write(inline)
-                file.flush()
-                context.load_cert_chain(file.name, password=password)
+            with _as_file(inline) as path:
+                context.load_cert_chain(path, password=password)
         elif _pem(settings, "ssl.keystore.location"):
             key = settings["ssl.key.location"] if _pem(settings, "ssl.key.location") else None
             context.load_cert_chain(settings["ssl.keystore.location"], key, password)
@@ -89,15 +106,25 @@ def _load_key(context: ssl.SSLContext, settings: Settings) -> bool:
     return True
 
 
-def _load_trusted(context: ssl.SSLContext, settings: Settings) -> bool:
-    """Load the trusted certificates. Return whether the configs have some."""
+@contextmanager
+def _as_file(text: str) -> Iterator[str]:
+    """Return the path of a file with this text, because `ssl` reads keys only from files. On Linux the file is on no disk."""
+    in_memory = hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir()
+    with os.fdopen(os.memfd_create("key"), "wb") if in_memory else tempfile.NamedTemporaryFile("wb") as file:
+        file.write(text.encode())
+        file.flush()
+        yield f"/proc/self/fd/{file.fileno()}" if in_memory else file.name
+
+
+def _load_trusted(context: ssl.SSLContext, settings: Settings) -> str:
+    """Load the trusted certificates, and return them. The text is empty if the configs have none."""
     trusted = _pem(settings, "ssl.truststore.certificates") or _pem(settings, "ssl.truststore.location")
     if trusted:
         try:
             context.load_verify_locations(cadata=trusted)
         except (ssl.SSLError, TypeError, ValueError):
             raise SettingsError("the truststore has no valid certificate: check ssl.truststore.location") from None
-    return bool(trusted)
+    return trusted
 
 
 def _pem(settings: Settings, name: str) -> str:

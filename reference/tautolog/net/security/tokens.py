@@ -1,14 +1,16 @@
 """Checks the JSON Web Tokens of OAUTHBEARER with PyJWT, against the key set (JWKS) of an identity provider (KIP-768).
 
 A login never waits for the network. A thread reads the key set again after `sasl.oauthbearer.jwks.endpoint.refresh.ms`, and soon after a
-token with an unknown key. If that fails, the old keys stay valid. Only public keys count, and the key decides the algorithm.
+token with an unknown key. If that fails, the old keys stay valid. Only public keys count, and the key decides the algorithm:
+its `alg`, or else each algorithm of its kind.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import threading
-from typing import Final
+from typing import Any, Final
 
 import jwt
 
@@ -21,6 +23,8 @@ URL: Final = "sasl.oauthbearer.jwks.endpoint.url"
 
 _INVALID: Final = (jwt.PyJWTError, ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError)
 """PyJWT lets some errors of unusual JSON pass."""
+_OF_RSA: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512")
+_LATEST_S: Final = 2**63 // 1000
 
 
 class Tokens:
@@ -40,6 +44,7 @@ class Tokens:
             if expected is None and unverified.lower() != "true":
                 raise SettingsError(f"OAUTHBEARER needs sasl.oauthbearer.expected.{claim}, to refuse tokens for others")
         self._user_claim = settings.get("sasl.oauthbearer.sub.claim.name", "")
+        self._scope_claim = settings.get("sasl.oauthbearer.scope.claim.name", "")
         self._skew_s = int(settings.get("sasl.oauthbearer.clock.skew.seconds", 0))
         self._refresh_s = _seconds(settings.get("sasl.oauthbearer.jwks.endpoint.refresh.ms", ""))
         self._pause_s = _seconds(settings.get("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", ""))
@@ -53,36 +58,48 @@ class Tokens:
 
     def check(self, token: bytes) -> tuple[str, int]:
         """Return the user of a token, and the time of day at which it expires, in milliseconds. Raises `LoginError`."""
-        keys = self._keys
         try:
-            key = keys.get(jwt.get_unverified_header(token).get("kid", next(iter(keys))))
-            if key is None:
-                self._outdated.set()
-                raise LoginError("the key of the token is not in the key set")
-            claims = jwt.decode(
-                token,
-                key,
-                [key.algorithm_name],
-                {"require": ["exp", self._user_claim], "verify_aud": self._audience is not None},
-                audience=self._audience,
-                issuer=self._issuer,
-                leeway=self._skew_s,
-            )
+            claims = self._verified(token)
         except _INVALID as error:
             raise LoginError(f"invalid token: {error}") from None
-        user = claims[self._user_claim]
-        if not isinstance(user, str):
-            raise LoginError(f"invalid token: the claim {self._user_claim} is no text")
-        return user, int(claims["exp"]) * 1000
+        for name, is_valid in (
+            (self._user_claim, _is_name),
+            *((name, _is_time) for name in ("exp", "iat", "nbf")),
+            *((name, _is_texts) for name in ("aud", self._scope_claim)),
+            *((name, _is_name) for name in ("iss", "jti")),
+        ):
+            if claims.get(name) is not None and not is_valid(claims[name]):
+                raise LoginError(f"invalid token: the claim {name} is empty or has a wrong type")
+        return claims[self._user_claim], int(claims["exp"]) * 1000
 
-    def _read(self) -> dict[str | None, jwt.PyJWK]:
+    def _verified(self, token: bytes) -> dict[str, Any]:
+        """Return the claims. A token without a key id may belong to each key."""
+        header = jwt.get_unverified_header(token)
+        named = [key for key in self._keys if header.get("kid", key.key_id) == key.key_id]
+        for key in (key for key in named if key.algorithm_name == header.get("alg")):
+            with contextlib.suppress(jwt.InvalidSignatureError):
+                return jwt.decode(
+                    token,
+                    key,
+                    [key.algorithm_name],
+                    {"require": ["exp", self._user_claim], "verify_aud": self._audience is not None},
+                    audience=self._audience,
+                    issuer=self._issuer,
+                    leeway=self._skew_s,
+                )
+        if not named or "kid" not in header:
+            self._outdated.set()
+            raise LoginError("the key of the token is not in the key set")
+        raise LoginError("invalid token: its signature or its algorithm does not fit its key")
+
+    def _read(self) -> list[jwt.PyJWK]:
         text = read_url(URL, self._url)
-        try:
-            listed = json.loads(text)["keys"]
-            public = [key for key in listed if key["kty"] != "oct" and key.get("use", "sig") == "sig"]
-            return {key.key_id: key for key in jwt.PyJWKSet(public).keys}
-        except _INVALID:
-            raise SettingsError(f"{URL}={self._url}: this is no key set with a public key for signatures") from None
+        keys = []
+        with contextlib.suppress(*_INVALID):
+            keys = [key for listed in json.loads(text)["keys"] for key in _for_signatures(listed)]
+        if not keys:
+            raise SettingsError(f"{URL}={self._url}: this is no key set with a public key for signatures")
+        return keys
 
     def _refresh(self) -> None:
         while True:
@@ -94,6 +111,30 @@ class Tokens:
                 self._say("warning", f"{error}; the old keys stay valid")
                 self._outdated.set()
             threading.Event().wait(self._pause_s)  # clients must not be able to flood the identity provider
+
+
+def _for_signatures(listed: Any) -> list[jwt.PyJWK]:
+    """Return one entry of a key set once for each of its algorithms. An unusable entry does not spoil the others."""
+    try:
+        if listed["kty"] == "oct" or listed.get("use", "sig") != "sig":
+            return []
+        if listed["kty"] == "RSA" and not listed.get("alg"):
+            return [jwt.PyJWK(listed, algorithm) for algorithm in _OF_RSA]
+        return [jwt.PyJWK(listed)]  # a curve has only one algorithm
+    except (*_INVALID, NotImplementedError):
+        return []
+
+
+def _is_name(value: object) -> bool:
+    return isinstance(value, str) and bool(value.strip())
+
+
+def _is_time(value: Any) -> bool:
+    return type(value) in {int, float} and 0 <= value < _LATEST_S
+
+
+def _is_texts(value: object) -> bool:
+    return isinstance(value, str) or (isinstance(value, list) and all(isinstance(item, str) for item in value))
 
 
 def _seconds(milliseconds: str) -> float:

@@ -1,0 +1,104 @@
+"""Writes the configs without an effect into the log: those of the start, those that are stored, and later changes.
+
+Each of these is one line, also for many topics. A value that is refused today has its own line with the reason.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Final
+
+from tautolog.core.configs import definitions, support
+from tautolog.core.configs.definitions import Resource, Source, base_name
+from tautolog.core.metadata import names
+
+if TYPE_CHECKING:
+    from tautolog.core.configs.broker import BrokerConfig
+    from tautolog.core.metadata.publisher import Changes, Metadata
+
+MOST_NAMES: Final = 50
+"""A line about changes names at most this number of configs, because a client can invent names."""
+
+_REPLICATION_FACTORS: Final = {
+    names.OFFSETS_TOPIC: "offsets.topic.replication.factor",
+    names.TRANSACTIONS_TOPIC: "transaction.state.log.replication.factor",
+    names.SHARE_STATE_TOPIC: "share.coordinator.state.topic.replication.factor",
+}
+
+
+class Notices:
+    """The warnings about the configs of one node."""
+
+    def __init__(self, config: BrokerConfig, metadata: Metadata, warn: Callable[[str], None]) -> None:
+        self._static = dict(config.all_layers())[Source.STATIC_BROKER]
+        self._metadata = metadata
+        self._warn = warn
+        self._said: dict[tuple[int, str], dict[str, str]] = {}
+        self._started = False
+
+    def start(self) -> None:
+        """Name the configs of the start, and follow the metadata from now on."""
+        known = definitions.broker()
+        unused = sorted(name for name in self._static if not support.has_effect(name, known.get(base_name(name))))
+        if unused:
+            self._warn(f"these configs have no effect in Tautolog: {', '.join(unused)}")
+        self._metadata.subscribe(self._changed)
+
+    def _changed(self, changes: Changes) -> None:
+        resources = dict(changes.configs)
+        if not self._started:
+            self._started = True
+            resources |= {(Resource.TOPIC, name): None for name in self._metadata.image.topics}
+        for topic in changes.deleted:
+            self._said.pop((Resource.TOPIC, topic.name), None)
+        places: dict[str, list[str]] = {}
+        for kind, resource in resources:
+            for name in self._newly_unused(kind, resource):
+                places.setdefault(name, []).append(_place(kind, resource))
+            if kind == Resource.TOPIC and resource in _REPLICATION_FACTORS:
+                self._check_replicas(resource)
+        if places:
+            listed = [f"{name} ({_some(found, 1)})" for name, found in places.items()]
+            self._warn(f"these stored configs have no effect in Tautolog: {_some(listed, MOST_NAMES)}")
+
+    def _newly_unused(self, kind: int, resource: str) -> list[str]:
+        """The configs of a resource that have no effect, and have a new value. Refused values get their warning here."""
+        before, now, found = self._said.pop((kind, resource), {}), {}, []
+        known = definitions.of(kind)
+        for name, text in self._stored(kind, resource).items():
+            definition = known.get(base_name(name))
+            refused = support.problem(name, text, running=True) if kind == Resource.BROKER else None
+            if refused is None and support.has_effect(name, definition):
+                continue
+            now[name] = text
+            if before.get(name) == text:
+                continue
+            if refused is not None:
+                self._warn(f"a stored config of {_place(kind, resource)} has no effect; delete it: {refused}")
+            else:
+                found.append(name if definition else f"the unknown name {name[:100]}")
+        if now:
+            self._said[kind, resource] = now
+        return found
+
+    def _stored(self, kind: int, resource: str) -> Mapping[str, str]:
+        image = self._metadata.image
+        if kind != Resource.TOPIC:
+            return image.configs.get((kind, resource), {})
+        return image.topics[resource].configs if resource in image.topics else {}
+
+    def _check_replicas(self, name: str) -> None:
+        """A cluster of one broker creates its internal topics with one replica, whatever the operator has asked for."""
+        topic, config = self._metadata.image.topics.get(name), _REPLICATION_FACTORS[name]
+        if topic is not None and topic.partitions and config in self._static:
+            wanted, count = int(definitions.trim(self._static[config])), len(topic.partitions[0].replicas)
+            if count < wanted:
+                self._warn(f"{config} is {wanted}, but {name} has {count}: reassign it when there are enough brokers")
+
+
+def _place(kind: int, resource: str) -> str:
+    return f"{Resource(kind).name.lower().replace('_', ' ')} {resource[:100]}" if resource else "all brokers"
+
+
+def _some(items: list[str], most: int) -> str:
+    return ", ".join(items[:most]) + (f" and {len(items) - most} more" if len(items) > most else "")
