@@ -21,7 +21,7 @@ Tautolog knows every config of Apache Kafka 4.4.0, with Kafka's name and Kafka's
 [Kafka's documentation](https://kafka.apache.org/documentation/#configuration) explains each of them. The last column says what
 a config does in Tautolog:
 
-- **works**: it has the same effect as in Kafka, and a test shows this effect.
+- **works**: it has the same effect as in Kafka.
 - *no effect*: it tunes something that Tautolog does not have. Its value is checked, stored and shown. The start names all such configs
   in one warning, and each broker logs a later change.
 - **refused**: it asks for durability, security, membership or placement that Tautolog does not give. The start, or the request that

@@ -33,6 +33,7 @@ from tautolog.net.addresses import Address, join, write_listeners
 from tautolog.net.calls import Secured
 from tautolog.net.client_limits import ClientLimits
 from tautolog.net.clock import SystemChance, now
+from tautolog.net.descriptors import divide
 from tautolog.net.directory import MARKER, Identity, Refused, claim, joined, kept_data, stopped_cleanly
 from tautolog.net.listener import Limits
 from tautolog.net.meter import Meter
@@ -122,13 +123,17 @@ class _Listeners:
         policies = self.security.policies
         return [Listener(name, *address, int(policies[name].protocol)) for name, address in self.advertised.items()]
 
-    def endpoints(self, limits: Limits) -> list[Endpoint]:
-        """The listeners for the server. `limits` apply to clients."""
+    def endpoints(self, limits: Limits, of_nodes: int) -> list[Endpoint]:
+        """The listeners for the server. `limits` apply to clients. `of_nodes` is the most connections of other nodes."""
         endpoints = []
         for name, bound in self._sockets.items():
             accept = partial(asyncio.get_running_loop().create_server, sock=bound, backlog=1024)
             endpoint = Endpoint(name, accept, limits, connections_of(self.security.policies[name]))
-            endpoints.append(endpoint._replace(name=CONTROLLERS, limits=Limits()) if name == self._nodes else endpoint)
+            endpoints.append(
+                endpoint._replace(name=CONTROLLERS, limits=Limits(of_nodes=of_nodes))
+                if name == self._nodes
+                else endpoint
+            )
         return endpoints
 
     def secured(self) -> Secured | None:
@@ -159,7 +164,8 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
     with contextlib.ExitStack() as stack:
         listeners = _Listeners(options, stack)
         identity, _lock = _claim(options)
-        storage = FileStorage(options.data, descriptors=descriptors // 2)
+        shares = divide(descriptors, len(listeners.bound), cluster=options.node_listen is not None)
+        storage = FileStorage(options.data, descriptors=shares.files)
         settings = {
             "node.id": str(identity.node_id),
             "listeners": write_listeners(listeners.bound),
@@ -168,7 +174,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
         } | options.settings
         broker = _broker(options, identity, storage, listeners, settings)
         _follow_configs(broker, listeners.security)
-        limits = _limits(broker, descriptors - descriptors // 2 - 16 - len(listeners.bound))
+        limits = _limits(broker, shares.clients)
 
         async def serve() -> BaseException | None:
             loop = asyncio.get_running_loop()
@@ -176,7 +182,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
             server = Server(
                 broker,
                 storage,
-                listeners.endpoints(limits),
+                listeners.endpoints(limits, shares.nodes),
                 fsync=options.fsync,
                 fsync_interval_ms=options.fsync_interval_ms,
                 now=now,

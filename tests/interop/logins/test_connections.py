@@ -24,10 +24,10 @@ from tautolog.net.security.connections import LOGIN_FRAME_BYTES, MOST_LOGINS
 FAILED = ErrorCode.SASL_AUTHENTICATION_FAILED
 
 
-def configure(admin, name, value):
+def configure(admin, name, value, error=0):
     change = altering.AlterableConfig(name, int(value is None), value)
     body = altering.IncrementalAlterConfigsRequest([altering.AlterConfigsResource(4, "1", [change])])
-    assert admin.ask(44, 1, body).responses[0].error_code == 0
+    assert admin.ask(44, 1, body).responses[0].error_code == error
 
 
 def test_large_records_reach_a_slow_reader_through_tls(secured, tmp_path):
@@ -67,17 +67,18 @@ def test_certificate_is_renewed_without_a_restart(secured):
 
 
 @pytest.mark.parametrize(
-    ("name", "value"),
+    ("name", "value", "error"),
     [
-        (".ssl.client.auth", "x"),
-        ("ssl.client.auth", "none\1"),
-        ("ssl.keystore.location", "a\0b"),
-        ("sasl.jaas.config", "x"),
+        (".ssl.client.auth", "x", 0),
+        ("ssl.client.auth", "none\1", 0),
+        ("ssl.keystore.location", "a\0b", ErrorCode.INVALID_REQUEST),
+        ("ssl.truststore.location", "missing.pem", ErrorCode.INVALID_REQUEST),
+        ("sasl.jaas.config", "x", ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_unusable_change_of_a_config_keeps_the_listener_open(secured, name, value):
+def test_unusable_change_of_a_config_keeps_the_listener_open(secured, name, value, error):
     with secured.admin() as admin:
-        configure(admin, f"listener.name.renewed.{name}", value)
+        configure(admin, f"listener.name.renewed.{name}", value, error)
         with secured.connect("RENEWED") as client:
             assert client.log_in("admin", PASSWORD).error_code == 0
         configure(admin, f"listener.name.renewed.{name}", None)
@@ -111,9 +112,29 @@ def test_login_lasts_as_long_as_its_token_and_keeps_its_user(secured):
         assert client.is_served()
         assert log_in(sub="bob").error_code == FAILED
         assert not client.is_served()
-    for name in ("ANONYMOUS", "", "a\nb", "\ud800"):
+    for name in ("ANONYMOUS", "a\nb", "\ud800"):
         with secured.connect() as client:
             assert log_in(sub=name).error_code == FAILED
+
+
+@pytest.mark.parametrize("claims", [{"sub": None}, {"sub": ""}, {"aud": "other"}])
+def test_refused_token_gets_the_error_challenge(secured, claims):
+    with secured.connect() as client:
+        client.handshake("OAUTHBEARER")
+        challenge = client.authenticate(f"n,,\x01auth=Bearer {secured.issuer.token(**claims)}\x01\x01".encode())
+        assert (challenge.error_code, challenge.auth_bytes) == (0, b'{"status":"invalid_token"}')
+        assert client.authenticate(b"\x01").error_code == FAILED
+        assert not client.is_served()
+
+
+def test_waiting_fetch_ends_with_its_login(secured, tmp_path):
+    with secured.admin() as admin, secured.connect() as client:
+        admin.create(tmp_path.name)
+        client.handshake("OAUTHBEARER")
+        token = secured.issuer.token(exp=int(time.time()))
+        assert client.authenticate(f"n,,\x01auth=Bearer {token}\x01\x01".encode()).session_lifetime_ms == 1000
+        with pytest.raises(CLOSED):
+            client.ask(FETCH, 11, fetch_request(tmp_path.name, 0, wait_ms=20_000))
 
 
 def test_deleted_user_cannot_log_in_again(secured):

@@ -6,9 +6,10 @@ from base64 import b64decode, b64encode
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
+import jwt
 import pytest
 from cryptography.hazmat.primitives import serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from support.secured import Issuer
 from support.served import wait_for
@@ -69,7 +70,10 @@ def tokens_of(settings, lines=None):
         *({"exp": value} for value in (1, float("inf"), [])),
         {"aud": "other"},
         {"iss": "issue"},
-        {"sub": 7},
+        *({"sub": value} for value in (7, "", " ")),
+        *({"exp": value} for value in ("99999999999", 10**30)),
+        *({claim: value} for claim in ("iat", "nbf") for value in ("5", True, -5)),
+        *({"scope": value} for value in (7, [7])),
         {"nbf": 2**40},
         {"key": ec.generate_private_key(ec.SECP256R1())},
         {"key": "", "algorithm": "none"},
@@ -110,6 +114,59 @@ def test_tokens_and_rotated_keys_come_from_an_identity_provider(tmp_path):
         wait_for(lambda: user(issuer.token()) == "ann")
         assert user(old) == ""
         server.shutdown()
+
+
+def test_key_without_an_algorithm_has_each_one_of_its_kind(tmp_path):
+    issuer, of_rsa, of_curve = (
+        Issuer(tmp_path),
+        rsa.generate_private_key(65537, 2048),
+        ec.generate_private_key(ec.SECP384R1()),
+    )
+    listed = [
+        jwt.algorithms.RSAAlgorithm.to_jwk(of_rsa.public_key(), as_dict=True),
+        jwt.algorithms.ECAlgorithm.to_jwk(of_curve.public_key(), as_dict=True),
+    ]
+    Path(issuer["keys"]).write_text(json.dumps({"keys": [{}, *(key | {"kid": "first"} for key in listed)]}))
+    tokens = tokens_of(issuer.settings())
+    for key, algorithm in ((of_rsa, "RS256"), (of_rsa, "RS512"), (of_rsa, "PS256"), (of_curve, "ES384")):
+        assert tokens.check(issuer.token(key, algorithm).encode())[0] == "ann"
+
+
+def test_any_exception_of_a_mechanism_refuses_the_login():
+    refusal = advance(with_token({}.__getitem__, b"n,,\x01auth=Bearer secret\x01\x01"), None)
+    assert str(refusal) == "the login cannot be checked: KeyError"
+
+
+@pytest.mark.parametrize(
+    "stored", [{}, {"listener.name.ssl.ssl.keystore.location": "missing.pem"}, {"ssl.cipher.suites": "X"}]
+)
+def test_bad_key_or_stored_value_does_not_block_a_new_truststore(tmp_path, stored):
+    issuer = Issuer(tmp_path)
+    config = BrokerConfig(issuer.settings() | {"ssl.client.auth": "required"})
+    policy = Security(config, ["SSL"], None, print).policies["SSL"]
+    old = policy.current().tls.get_ca_certs()
+    config.change(for_all={}, for_this=stored)
+    Path(issuer["broker"]).write_text("half of a file")
+    type(issuer.ca)().cert_pem.write_to_path(issuer["ca"])
+    (new,) = policy.current().tls.get_ca_certs()
+    assert new not in old
+
+
+def test_mistyped_name_in_the_protocol_map_is_refused():
+    with pytest.raises(SettingsError, match="protects PLAINTXT"):
+        Security(BrokerConfig({"listener.security.protocol.map": "PLAINTXT:SASL_SSL"}), ["PLAINTEXT"], None, print)
+
+
+def test_replication_without_the_requested_tls_is_refused():
+    config = BrokerConfig({"security.inter.broker.protocol": "SSL"})
+    with pytest.raises(SettingsError, match="is refused"):
+        Security(config, ["PLAINTEXT"], "CONTROLLER", print, replicates=True)
+
+
+def test_logins_without_a_listener_for_them_cause_a_warning():
+    config, lines = BrokerConfig({"ssl.client.auth": "required", "sasl.enabled.mechanisms": "PLAIN"}), []
+    Security(config, ["PLAINTEXT"], None, lambda _, text: lines.append(text)).attach(config, dict)
+    assert [line.split()[0] for line in lines] == ["ssl.client.auth", "sasl.enabled.mechanisms"]
 
 
 def test_key_can_be_encrypted_and_in_the_config(issuer):

@@ -54,7 +54,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "bootstrap-servers": Rule(
         "a node finds its cluster only through controller.quorum.voters=ID@HOST:PORT,...", only_running=True
     ),
-    "cipher-suites": Rule("the cipher suites cannot be chosen; the defaults of Python's ssl apply"),
+    "cipher-suites": Rule("a choice of cipher suites is not supported; the defaults of Python's ssl apply"),
     "config-providers": Rule("Tautolog has no config providers, so it would take ${...} as the value itself"),
     "cordoning": Rule("Tautolog would still place new replicas in this directory"),
     "delegation-tokens": Rule("Tautolog has no delegation tokens"),

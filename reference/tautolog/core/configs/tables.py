@@ -6,7 +6,7 @@ A line has the fields `name|effect|type|default|check|importance`. The default `
 * for a topic or group config: the broker configs from which its default comes, and `internal`.
 
 The effect is `works`, `unused` or `refused` (`definitions.Effect`). A second word names the rule in `tautolog.core.configs.support` that
-refuses values. Each config that works needs a test of its effect: `tests/unit/configs/test_effects.py` finds a missing one.
+refuses values.
 
 A check is a range `low..high` (either end may be open), `in a,b` (one of), `any-case a,b`, `each a,b` (a list of
 these), `some` (a list that is not empty), or the name of a rule in `definitions`.

@@ -49,6 +49,9 @@ class Security:
         self.say = say
         self._nodes = nodes
         self.users: Users = dict
+        for name, text in dict(config.all_layers())[Source.STATIC_BROKER].items():
+            if base_name(name).startswith(support.SECURITY) and (problem := support.problem(name, text, running=False)):
+                raise SettingsError(problem)
         self._said: set[tuple[str, str]] = set()
         self.policies = {name: Policy(self, name, for_nodes=name == nodes) for name in filter(None, (*clients, nodes))}
         if bool(config.get_str("first.user.name")) != bool(config.get_str("first.user.password")):
