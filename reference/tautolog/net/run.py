@@ -22,17 +22,18 @@ from typing import NamedTuple
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.configs.notices import Notices
 from tautolog.core.messages.broker_registration import Listener
 from tautolog.core.metadata.publisher import Changes
 from tautolog.core.node import CONTROLLERS
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.security.audit import AUDIT
 from tautolog.core.services import CLIENTS
+from tautolog.net import collector
 from tautolog.net.addresses import Address, join, write_listeners
 from tautolog.net.calls import Secured
 from tautolog.net.client_limits import ClientLimits
 from tautolog.net.clock import SystemChance, now
+from tautolog.net.config_notices import Notices
 from tautolog.net.descriptors import divide
 from tautolog.net.directory import MARKER, Identity, Refused, claim, joined, kept_data, stopped_cleanly
 from tautolog.net.listener import Limits
@@ -199,9 +200,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
             if late is not None:
                 late.cancel()
             joined(options.data)
-            gc.freeze()
-            gc.set_threshold(20_000, 20, 50)  # messages have no reference cycles, so the collector can run rarely
-            gc.enable()
+            collector.start()
             _say(
                 "info", f"listening on {write_listeners(listeners.bound)}, node {broker.node_id} of {broker.cluster_id}"
             )
@@ -246,9 +245,10 @@ def _observe(options: Options, broker: Broker, server: Server, stack: contextlib
 
 def _limits(broker: Broker, most: int) -> Limits:
     """Return the limits for clients. All listeners together have file descriptors for `most` connections."""
+    idle_ms = broker.config.get_int("connections.max.idle.ms")
     return Limits(
         broker.config.get_int("socket.request.max.bytes"),
-        broker.config.get_int("connections.max.idle.ms"),
+        idle_ms if idle_ms >= 0 else 2**63 - 1,  # as in Kafka, a negative time means no limit
         ClientLimits(broker, descriptors=most),
     )
 

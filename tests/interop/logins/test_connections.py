@@ -137,6 +137,14 @@ def test_waiting_fetch_ends_with_its_login(secured, tmp_path):
             client.ask(FETCH, 11, fetch_request(tmp_path.name, 0, wait_ms=20_000))
 
 
+def test_negative_idle_time_means_no_limit(serve):
+    broker = serve({"connections.max.idle.ms": "-1"})
+    with LoginClient(broker.port) as client:
+        client.socket.settimeout(0.2)
+        with pytest.raises(TimeoutError):
+            client.exactly(1)
+
+
 def test_deleted_user_cannot_log_in_again(secured):
     with secured.admin() as admin, secured.connect("BRIEF") as client:
         alter_users(admin, upsertion("a,b=c"))

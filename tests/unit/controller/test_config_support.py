@@ -10,11 +10,11 @@ from tautolog.cli.serve import combine
 from tautolog.core.configs import definitions, support
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Effect, Resource
-from tautolog.core.configs.notices import Notices
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import alter_configs as replacing
 from tautolog.core.messages import incremental_alter_configs as altering
 from tautolog.core.metadata.records import ConfigRecord
+from tautolog.net.config_notices import Notices
 from tautolog.net.directory import claim
 
 REFUSED = [one for one in definitions.broker().values() if one.effect is Effect.REFUSED]
