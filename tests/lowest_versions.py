@@ -1,0 +1,47 @@
+"""Installs the lowest versions that pyproject.toml allows, and runs the tests that use these libraries.
+
+`python tests/lowest_versions.py [FOLDER]` needs uv. `make nightly` runs it. The tools of the tests have their newest versions.
+"""
+
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tautolog.cli.client_library import LOWEST
+
+ROOT = Path(__file__).parents[1]
+EXTRAS = "fast,redis,codecs,regex,oauth,worker,testing"
+FIXTURES = ["tests/interop/testing/test_plugin.py", "-k", "do_not_import or own_topics"]
+"""These work with any kafka-python."""
+OTHERS = [
+    "tests/unit/cli",
+    "tests/unit/records",
+    "tests/unit/worker",
+    "tests/interop/cli",
+    "tests/interop/console",
+    "tests/interop/logins",
+    "tests/interop/worker",
+    "tests/simulation/test_applications.py",
+]
+
+
+def main(folder):
+    def run(*command):
+        subprocess.run([str(part) for part in command], cwd=ROOT, check=True)
+
+    uv, python, pins = (sys.executable, "-m", "uv", "--quiet"), folder / "bin" / "python", folder / "lowest.txt"
+    install = (*uv, "pip", "install", "--python", python)
+    pytest = (python, "-m", "pytest", "-m", "not nightly", "--reruns", "1", "-rfE")
+    run(*uv, "venv", "--clear", "--python", sys.executable, folder)
+    extras = [f"--extra={name}" for name in EXTRAS.split(",")]
+    run(*uv, "pip", "compile", "pyproject.toml", *extras, "--python", python, "--resolution=lowest-direct", "-o", pins)
+    run(*install, "--editable", f".[{EXTRAS}]", "--group", "test", "--constraint", pins)
+    run(*pytest, *FIXTURES)
+    run(*install, f"kafka-python=={LOWEST}")
+    run(*pytest, *OTHERS)
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as temporary:
+        main(Path(sys.argv[1] if sys.argv[1:] else temporary).resolve())
