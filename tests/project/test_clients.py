@@ -72,7 +72,7 @@ def members():
     """The private attributes and methods that the two libraries have."""
     folders = [Path(import_module(name).__file__).parent for name in ("kafka", "aiokafka")]
     text = "".join(path.read_text(encoding="utf-8") for folder in folders for path in folder.rglob("*.py"))
-    return set(filter(_is_private, re.findall(r"(?:self\.|def )(_\w+)", text)))
+    return set(filter(_is_private, re.findall(r"(?:self\.|def )(_\w+)", text))) - {"_fields"}  # a named tuple has it
 
 
 def _is_exported(module, name):

@@ -126,11 +126,12 @@ class _Writer:
         """Tell whether the limit is reached."""
         return self._left == 0
 
-    def write(self, record: Any) -> None:
-        """Print one record."""
+    def write(self, record: Any) -> bool:
+        """Print one record. Return whether more are wanted."""
         self._out.write(self._printer(record))
         if self._left is not None:
             self._left -= 1
+        return not self.full
 
     def flush(self) -> None:
         """Flush standard output. Offsets are committed after that."""
@@ -143,8 +144,7 @@ def _print(fetcher: Fetcher, member: _Member | None, out: _Writer, *, follow: bo
         settled = member is None or member.settle(fetcher.positions)
         try:
             for record in fetcher.poll() if settled else ():
-                out.write(record)
-                if out.full:
+                if not out.write(record):
                     break
         except Failed:
             _finish(fetcher, member, out)

@@ -166,7 +166,8 @@ class Sources:
         (topic, index), damage = place, list[str]()
         ends = {index: min(first + WINDOW, self._end(place))}
         fetcher = Fetcher(self._link, topic, ends, committed=True, unreadable=damage.append, deleted=lambda _: None)
-        found, size = {}, 0
+        found: dict[int, Fetched] = {}
+        size = 0
         for record in fetcher.read({index: first}):
             size += Outgoing(record.key, record.value, record.headers).size
             if damage or (found and size > PARTITION_BYTES):

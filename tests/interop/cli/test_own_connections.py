@@ -71,6 +71,7 @@ def test_read_continues_after_a_restart_of_the_broker(serve):
     with connect(Cluster(broker.bootstrap, {})) as link:
         found = Fetcher(link, "orders", {0: 2}, committed=False, unreadable=pytest.fail).read({0: 0})
         assert next(found).value == b"first"
+        broker.stop()
         with RawClient(broker.restart().address) as client:
             client.produce("orders", [b"second"])
         assert [record.value for record in found] == [b"second"]
