@@ -23,6 +23,7 @@ OTHERS = [
     "tests/interop/logins",
     "tests/interop/worker",
     "tests/simulation/test_applications.py",
+    "--deselect=tests/simulation/test_applications.py::test_redis_client_runs",  # it relies on the retries of newer clients
 ]
 
 

@@ -13,8 +13,8 @@ from typing import Final
 
 from tautolog.cli.errors import Usage
 
-LOWEST: Final = "3.0.0"
-"""The first version that the commands work with."""
+LOWEST: Final = "3.0.11"
+"""The first version that the commands work with. Older ones cannot add partitions, or hang after a refused record."""
 
 
 def require() -> None:

@@ -168,7 +168,7 @@ def test_time_before_1970_is_restored(broker, run, tmp_path):
 
 @pytest.mark.parametrize("codec", [1, 4])
 def test_backup_names_a_damaged_batch(broker, run, tmp_path, codec):
-    batch = build([(b"k", b"not compressed")])
+    batch = build([(b"k", b"not compressed" * 50_000)], timestamp=1)  # the broker opens only a small batch
     batch[22] |= codec
     write_batch(broker, tmp_path.name, batch)
     code, text = run("backup", tmp_path.name, tmp_path / "backup.gz")
