@@ -13,7 +13,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from tautolog.core import api
+from tautolog.core import api, control
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.messages._base import Message
 from tautolog.core.node import (
@@ -73,28 +73,30 @@ class Broker(Services):
                 if handle is None:
                     return
             answer = handle(self, sender, message)
-        except ProtocolError as error:
-            self.outbox.append(Disconnect(sender, str(error)))
-            return
         except Exception as error:  # noqa: BLE001  # a failure stays where it happened
             self._end_request(sender, message, error)
             return
         if answer is not None:
-            self.outbox.append(Reply(message.token, answer))
+            after = control.answer_after(message) if sender.listener == CONTROLLERS else Durable.DATA
+            self.outbox.append(Reply(message.token, answer, after))
 
     def _end_request(self, sender: Peer, request: Request, error: Exception) -> None:
-        """End a request whose handler has raised an exception.
+        """End a request whose handler has raised an exception. A `ProtocolError` is the fault of the client, any other is a bug.
 
-        The client cannot know what was done, and a closed connection says exactly this. A forwarded request gets an error instead.
-        The other broker would send it again after a closed connection, and has more requests on this connection.
+        The client cannot know what was done, and a closed connection says exactly this. A forwarded request gets an error instead,
+        because the other broker would send it again after a closed connection, and has more requests on this connection.
         """
-        if isinstance(request.token, LocalToken) and sender.forwarder is None:
+        invalid = isinstance(error, ProtocolError)
+        if sender.forwarder is not None:
+            code = ErrorCode.INVALID_REQUEST if invalid else ErrorCode.UNKNOWN_SERVER_ERROR
+            self.reply(request.token, code, Durable.NOTHING)
+        elif isinstance(request.token, LocalToken):
+            invalid = False  # this node has made the request
             self.after(RETRY_MS, partial(request.token.then, Failure(FailureKind.RESET, repr(error))))
-        elif sender.forwarder is not None:
-            self.reply(request.token, ErrorCode.UNKNOWN_SERVER_ERROR, Durable.NOTHING)
         else:
-            self.outbox.append(Disconnect(sender, ""))
-        self.recover(type(request.body).__name__, error)
+            self.outbox.append(Disconnect(sender, str(error) if invalid else ""))
+        if not invalid:
+            self.recover(type(request.body).__name__, error)
 
     def _other(self, sender: Peer, message: Request) -> api.Handle | None:
         """Return the handler for a request of a node, or for a rare request of a client.
@@ -104,7 +106,7 @@ class Broker(Services):
         place = message.key, message.version
         if sender.listener == CONTROLLERS:
             if self.quorum.leader is None and (refusal := api.refused(message.key)) is not None:
-                self.reply(message.token, refusal)
+                self.reply(message.token, refusal, Durable.NOTHING)
                 return None
             handle = self._node_handlers().get(place)
         elif place in api.for_controller():
@@ -128,10 +130,7 @@ class Broker(Services):
         try:
             answer = self._node_handlers()[key, version](self, sender, request)
         except Exception as error:  # noqa: BLE001  # a failure stays where it happened
-            if isinstance(error, ProtocolError) and sender.forwarder is not None:
-                self.reply(token, ErrorCode.INVALID_REQUEST)  # the request of the client is invalid: this is no bug
-            else:
-                self._end_request(sender, request, error)
+            self._end_request(sender, request, error)
             return
         if answer is not None:
             self.reply(token, answer)

@@ -26,7 +26,7 @@ from tautolog.core.metadata import features
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.listed import Listed
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.node import CONTROLLERS, Answer, Disconnect, Durable, Failure, FailureKind, Outcome, Peer, Request
+from tautolog.core.node import CONTROLLERS, Answer, Disconnect, Durable, FailureKind, Outcome, Peer, Request
 from tautolog.core.partition.fetches import Fetches
 from tautolog.core.partition.refused import RefusedBatches
 from tautolog.core.partition.replicas import Replicas
@@ -117,6 +117,7 @@ class Services(Runtime):
                 Listener(CONTROLLERS, *self.node_endpoint, 0),
             ],
             kept_data=kept_data,
+            opening=lambda: self.replicas.opening,
         )
         self.replicas = Replicas(self, self.metadata, config, self.channel, node_id=node_id)
         self.quotas = Quotas(self, self.metadata, config)
@@ -211,7 +212,11 @@ class Services(Runtime):
             if isinstance(outcome, Answer) and isinstance(outcome.message, Message):
                 answer = outcome.message if finish is None else finish(outcome.message)
                 self.channel.caught_up(partial(self.reply, request.token, answer, Durable.NOTHING))
-            elif isinstance(outcome, Failure) and outcome.kind is FailureKind.UNSUPPORTED:
+            elif isinstance(outcome, Answer):
+                self.outbox.append(Disconnect(client, f"the controller has refused the request: {outcome.message!r}"))
+            elif outcome.kind is FailureKind.TOO_LARGE:
+                self.outbox.append(Disconnect(client, outcome.text))
+            elif outcome.kind is FailureKind.UNSUPPORTED:
                 self.outbox.append(Disconnect(client, "the active controller is too old for this request"))
             else:
                 self.outbox.append(Disconnect(client, "no controller has answered in time"))
@@ -240,7 +245,7 @@ class Services(Runtime):
                 raise InvariantBroken(f"committed metadata cannot be applied: {error!r}") from error
             self.recover("the work after a change of the metadata", error)
 
-    def snapshot(self) -> list[bytes]:
+    def snapshot(self) -> Sequence[bytes]:
         """Return a snapshot of the metadata."""
         return self.metadata.snapshot()
 
