@@ -277,6 +277,9 @@ def test_changes_continue_if_the_disk_refuses_a_snapshot(world):
     names = [f"{number}-".ljust(200, "x") for number in range(200)]
     for name in names:
         assert world.controller.create_topic(name, 40, {}).name == name
+        while world.broker.quorum.log.writes_snapshot:
+            world.broker.wake(world.now())
+            world.settle()
     assert sum("no snapshot was written" in report for report in world.reports) == 1
     assert any(name.endswith(".checkpoint") for name in world.disk.list(METADATA_FOLDER))
     world.restart()

@@ -155,10 +155,16 @@ class Follower:
             body = self._snapshot_request(SnapshotId(-1, -1), 0)
             timeout_ms = member.timing.request_timeout_ms
             self._runtime.call(
-                address, VOTES, *FETCH_SNAPSHOT, body, self._told, timeout_ms=timeout_ms, after=Durable.NOTHING
+                address,
+                VOTES,
+                *FETCH_SNAPSHOT,
+                body,
+                self._sign_of_life_answered,
+                timeout_ms=timeout_ms,
+                after=Durable.NOTHING,
             )
 
-    def _told(self, _outcome: Outcome) -> None:
+    def _sign_of_life_answered(self, _outcome: Outcome) -> None:
         self._telling = False
 
     def _fetched(self, node_id: int, position: tuple[int, int], outcome: Outcome) -> None:
