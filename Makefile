@@ -29,6 +29,8 @@ nightly: $(READY)
 	@HYPOTHESIS_PROFILE=nightly $(BIN)/python -m pytest -n 2 --dist worksteal --timeout 7200
 	@cd tests && ../$(BIN)/python -m conformance.runner record
 	@$(BIN)/python -m benchmarks.injected_bugs --shrink
+	@$(BIN)/python -m pip install --quiet --disable-pip-version-check uv
+	@$(BIN)/python tests/lowest_versions.py
 
 bench: $(READY)
 	@$(INSTALL) --group peers
@@ -37,6 +39,7 @@ bench: $(READY)
 	@$(BIN)/python -m benchmarks.metrics
 	@$(BIN)/python -m benchmarks.simulated
 	@$(BIN)/python -m benchmarks.simulators
+	@$(BIN)/python -m benchmarks.growth
 
 docs: $(READY)
 	@$(INSTALL) --group docs
