@@ -21,7 +21,7 @@ Tautolog knows every config of Apache Kafka 4.4.0, with Kafka's name and Kafka's
 [Kafka's documentation](https://kafka.apache.org/documentation/#configuration) explains each of them. The last column says what
 a config does in Tautolog:
 
-- **works**: it has the same effect as in Kafka.
+- **works**: it has the same effect as in Kafka, and a test shows this effect. `tests/unit/configs/test_evidence.py` finds the test of each.
 - *no effect*: it tunes something that Tautolog does not have. Its value is checked, stored and shown. The start names all such configs
   in one warning, and each broker logs a later change.
 - **refused**: it asks for durability, security, membership or placement that Tautolog does not give. The start, or the request that
@@ -66,6 +66,9 @@ They are stored and listed, but the broker asks no client for metrics (KIP-714 i
 """
 
 
+UNTESTED: frozenset[str] = frozenset()
+"""The configs that the code reads, but whose effect no test shows. Those of topics and groups begin with `topic:` or `group:`."""
+
 _EFFECTS = {Effect.WORKS: "**works**", Effect.UNUSED: "*no effect*", Effect.REFUSED: "**refused**"}
 _CONDITIONS = {
     "assignors": ", but other names are refused",
@@ -81,11 +84,11 @@ def render() -> str:
     """Return the page."""
     head = "| name | type | default | values | {} | in Tautolog |\n|---|---|---|---|---|---|\n"
     parts = [_HEAD, _TOPIC, "\n", head.format("broker config")]
-    parts += (_row(d, ", ".join(f"`{s}`" for s in d.synonyms)) for d in _shown(definitions.topic()))
+    parts += (_row(d, ", ".join(f"`{s}`" for s in d.synonyms), "topic:") for d in _shown(definitions.topic()))
     parts += [_BROKER, "\n", head.format("changed by")]
     parts += (_row(d, "restart" if d.mode == "static" else d.mode) for d in _shown(definitions.broker()))
     parts += [_GROUP, "\n", head.format("broker config")]
-    parts += (_row(d, ", ".join(f"`{s}`" for s in d.synonyms)) for d in _shown(definitions.group()))
+    parts += (_row(d, ", ".join(f"`{s}`" for s in d.synonyms), "group:") for d in _shown(definitions.group()))
     parts += [_CLIENT_METRICS, "\n", head.format("")]
     parts += (_row(d, "") for d in _shown(definitions.client_metrics()))
     return "".join(parts)
@@ -95,9 +98,9 @@ def _shown(table: Mapping[str, Definition]) -> list[Definition]:
     return sorted((d for d in table.values() if not d.internal), key=lambda definition: definition.name)
 
 
-def _row(definition: Definition, fifth: str) -> str:
+def _row(definition: Definition, fifth: str, prefix: str = "") -> str:
     default = "none" if definition.default is None else f"`{definition.default}`" if definition.default else "empty"
-    here = _EFFECTS[definition.effect]
+    here = "read, but no test shows its effect" if prefix + definition.name in UNTESTED else _EFFECTS[definition.effect]
     if definition.rule:
         here += f"{_CONDITIONS.get(definition.rule, '')}: {support.RULES[definition.rule].reason}"
     return f"| `{definition.name}` | {definition.type} | {default} | {_values(definition)} | {fifth} | {here} |\n"
