@@ -253,9 +253,9 @@ def test_start_offset_is_not_confirmed_if_the_group_cannot_be_written():
 
 def test_many_groups_are_described_together():
     world = world_of()
-    groups = [DescribeShareGroupOffsetsRequestGroup(name, None) for name in ["", "g"] * 2000]
+    groups = [DescribeShareGroupOffsetsRequestGroup(name, None) for name in ["", *map(str, range(4000))]]
     answer = world.ask("describe_share_group_offsets", 1, DescribeShareGroupOffsetsRequest(groups))
-    assert [group.error_code for group in answer.groups] == [ErrorCode.INVALID_GROUP_ID, 0] * 2000
+    assert [group.error_code for group in answer.groups] == [ErrorCode.INVALID_GROUP_ID] + [0] * 4000
 
 
 @pytest.mark.parametrize("deleted", [False, True])

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from operator import attrgetter
 from typing import Any, Final
 
+from tautolog.core.api._repeats import Level, once
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
 from tautolog.core.node import Request
@@ -12,6 +14,10 @@ from tautolog.core.services import Services
 from tautolog.core.share.batches import name_of
 from tautolog.core.share.records import Key
 
+MOST_PARTITIONS: Final = 1000
+"""In one request. The work for each of them grows with the group id. The brokers themselves name one."""
+
+_LEVELS: Final = Level(attrgetter("topic_id"), "partitions"), Level(attrgetter("partition"))
 _TEXTS: Final = {
     ErrorCode.FENCED_LEADER_EPOCH: "The partition has a later leader.",
     ErrorCode.FENCED_STATE_EPOCH: "The state of the share-partition has a later epoch.",
@@ -30,17 +36,34 @@ def answer_each(
     request: Request,
     response: Callable[[list[Any]], Message],
     topic_result: Callable[[bytes, list[Any]], Message],
+    partition_result: Callable[[int, ErrorCode, str], Message],
     result: Callable[[Key, Any], Message],
 ) -> None:
-    """Execute the request for each partition, and answer when all changes are committed."""
+    """Execute the request once for each partition, and answer when all changes are committed.
+
+    A partition with several different entries is refused, because its one result could not say which of them were executed.
+    """
     body: Any = request.body
+    wanted = once(body.topics, *_LEVELS) if body.group_id else []
+    first = {(topic.topic_id, part.partition): part for topic in wanted for part in topic.partitions}
+    refused = {
+        place: "The request has different entries for this partition."
+        for topic in (body.topics if wanted else ())
+        for part in topic.partitions
+        if first[place := (topic.topic_id, part.partition)] != part
+    }
+    if len(first) > MOST_PARTITIONS:
+        refused = dict.fromkeys(first, f"The request has more than {MOST_PARTITIONS} partitions.")
     names: list[str] = []
     topics = []
-    for topic in body.topics if body.group_id else []:
+    for topic in wanted:
         results = []
-        for partition in topic.partitions:
-            key = Key(body.group_id, topic.topic_id, partition.partition)
-            names.append(name_of(*key))
-            results.append(result(key, partition))
+        for part in topic.partitions:
+            if text := refused.get((topic.topic_id, part.partition)):
+                results.append(partition_result(part.partition, ErrorCode.INVALID_REQUEST, text))
+            else:
+                key = Key(body.group_id, topic.topic_id, part.partition)
+                names.append(name_of(*key))
+                results.append(result(key, part))
         topics.append(topic_result(topic.topic_id, results))
     broker.share_coordinator.journal.reply(names, request.token, response(topics))

@@ -24,4 +24,4 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         error = broker.share_coordinator.delete(key)
         return PartitionResult(key.partition, error, text_of(error))
 
-    answer_each(broker, request, DeleteShareGroupStateResponse, DeleteStateResult, delete)
+    answer_each(broker, request, DeleteShareGroupStateResponse, DeleteStateResult, PartitionResult, delete)

@@ -7,8 +7,10 @@ number of unfinished records.
 from __future__ import annotations
 
 from functools import partial
+from operator import attrgetter
 from typing import cast
 
+from tautolog.core.api._repeats import Level, once, too_often
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.consumer_member import Place, by_topic
 from tautolog.core.groups.share_offsets import Start, Starts
@@ -28,10 +30,13 @@ from tautolog.core.services import Services
 KEY = 90
 VERSIONS = (0, 1)
 
+_TOPICS = Level(attrgetter("topic_name"), "partitions")
+
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Describe all groups, and then answer."""
     body = cast("DescribeShareGroupOffsetsRequest", request.body)
+    refused = too_often(group.group_id for group in body.groups)
     answers = [DescribeShareGroupOffsetsResponseGroup(group.group_id) for group in body.groups]
     waiting = set(range(len(answers)))
 
@@ -50,6 +55,8 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         error = broker.groups.journal.check(group.group_id) if group.group_id else ErrorCode.INVALID_GROUP_ID
         if features.switched_off(broker.image, "share.version"):
             error = ErrorCode.UNSUPPORTED_VERSION
+        elif refused[number]:
+            error = ErrorCode.INVALID_REQUEST
         if error:
             answers[number].error_code = error
             finish(number)
@@ -63,7 +70,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
 def _topics(broker: Services, wanted: DescribeShareGroupOffsetsRequestGroup) -> dict[str, list[int]]:
     """Return the partitions to describe, by topic."""
     if wanted.topics is not None:
-        return {topic.topic_name: topic.partitions for topic in wanted.topics}
+        return {topic.topic_name: topic.partitions for topic in once(wanted.topics, _TOPICS)}
     group = broker.groups.groups.share(wanted.group_id)
     if group is None:
         return {}

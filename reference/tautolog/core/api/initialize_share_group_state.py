@@ -24,4 +24,4 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         error = broker.share_coordinator.initialize(key, wanted.state_epoch, wanted.start_offset)
         return PartitionResult(key.partition, error, text_of(error))
 
-    answer_each(broker, request, InitializeShareGroupStateResponse, InitializeStateResult, initialize)
+    answer_each(broker, request, InitializeShareGroupStateResponse, InitializeStateResult, PartitionResult, initialize)

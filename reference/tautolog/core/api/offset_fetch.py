@@ -6,8 +6,10 @@ offsets of the group. With `require_stable`, an offset that an open transaction 
 
 from __future__ import annotations
 
+from operator import attrgetter
 from typing import cast
 
+from tautolog.core.api._repeats import Level, once, too_often
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.records import OffsetKey
 from tautolog.core.messages._base import ZERO_UUID
@@ -28,6 +30,8 @@ KEY = 9
 VERSIONS = (1, 10)
 
 NOTHING = -1
+_BY_NAME = Level(attrgetter("name"), "partition_indexes")
+_BY_ID = Level(attrgetter("topic_id"), "partition_indexes")
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
@@ -46,9 +50,13 @@ def _answer(broker: Services, request: Request) -> OffsetFetchResponse:
     body = cast("OffsetFetchRequest", request.body)
     if request.version < 8:
         return _one_group(broker, request.version, body)
-    return OffsetFetchResponse(
-        groups=[_group(broker, request.version, group, stable=body.require_stable) for group in body.groups]
-    )
+    answer = OffsetFetchResponse()
+    for group, refused in zip(body.groups, too_often(group.group_id for group in body.groups), strict=True):
+        if refused:
+            answer.groups.append(OffsetFetchResponseGroup(group.group_id, error_code=ErrorCode.INVALID_REQUEST))
+        else:
+            answer.groups.append(_group(broker, request.version, group, stable=body.require_stable))
+    return answer
 
 
 def _one_group(broker: Services, version: int, body: OffsetFetchRequest) -> OffsetFetchResponse:
@@ -58,7 +66,7 @@ def _one_group(broker: Services, version: int, body: OffsetFetchRequest) -> Offs
     if body.topics is None:
         asked = list(broker.groups.offsets.positions(body.group_id))
     else:
-        asked = [(topic.name, topic.partition_indexes) for topic in body.topics]
+        asked = [(topic.name, topic.partition_indexes) for topic in once(body.topics, _BY_NAME)]
     response = OffsetFetchResponse()
     for name, indexes in asked:
         topic_id = _id_of(broker, name)
@@ -98,7 +106,7 @@ def _group(
             if version < 10 or topic_id != ZERO_UUID:
                 answer.topics.append(_topic(broker, wanted.group_id, name, topic_id, indexes, stable=stable))
         return answer
-    for topic in wanted.topics:
+    for topic in once(wanted.topics, _BY_NAME if version < 10 else _BY_ID):
         if version < 10:
             topic_id = _id_of(broker, topic.name)
             answer.topics.append(

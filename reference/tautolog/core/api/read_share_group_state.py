@@ -29,4 +29,4 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         batches = [StateBatch(*batch) for batch in state.batches]
         return PartitionResult(key.partition, 0, None, state.state_epoch, state.start_offset, batches)
 
-    answer_each(broker, request, ReadShareGroupStateResponse, ReadStateResult, read)
+    answer_each(broker, request, ReadShareGroupStateResponse, ReadStateResult, PartitionResult, read)

@@ -29,4 +29,4 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
             key.partition, 0, None, state.state_epoch, state.leader_epoch, state.start_offset, state.finished
         )
 
-    answer_each(broker, request, ReadShareGroupStateSummaryResponse, ReadStateSummaryResult, read)
+    answer_each(broker, request, ReadShareGroupStateSummaryResponse, ReadStateSummaryResult, PartitionResult, read)

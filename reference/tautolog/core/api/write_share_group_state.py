@@ -32,4 +32,4 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         error = broker.share_coordinator.write(key, changed)
         return PartitionResult(key.partition, error, text_of(error))
 
-    answer_each(broker, request, WriteShareGroupStateResponse, WriteStateResult, write)
+    answer_each(broker, request, WriteShareGroupStateResponse, WriteStateResult, PartitionResult, write)

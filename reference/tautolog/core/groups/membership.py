@@ -20,7 +20,7 @@ from tautolog.core.groups.records import group_key, group_value
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import Journal
 from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberIdentity, MemberResponse
+from tautolog.core.messages.leave_group import LeaveGroupResponse, MemberIdentity, MemberResponse
 from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 from tautolog.core.node import Request
 from tautolog.core.runtime import Runtime
@@ -107,17 +107,16 @@ class Membership:
 
     # -- LeaveGroup
 
-    def leave(self, version: int, body: LeaveGroupRequest) -> LeaveGroupResponse:
+    def leave(self, version: int, group_id: str, leavers: list[MemberIdentity]) -> LeaveGroupResponse:
         """Remove members: one before version 3, any number since then. Static members can leave by their instance id."""
-        leavers = body.members if version >= 3 else [MemberIdentity(body.member_id)]
-        error = ErrorCode.INVALID_GROUP_ID if not body.group_id else self._journal.check(body.group_id)
+        error = ErrorCode.INVALID_GROUP_ID if not group_id else self._journal.check(group_id)
         if error:
             return LeaveGroupResponse(error_code=error)
         results = [
-            MemberResponse(leaver.member_id, leaver.group_instance_id, self._leave(body.group_id, leaver))
+            MemberResponse(leaver.member_id, leaver.group_instance_id, self._leave(group_id, leaver))
             for leaver in leavers
         ]
-        group = self._groups.classic(body.group_id)
+        group = self._groups.classic(group_id)
         if group is not None and not all(result.error_code for result in results):
             self._rebalance_after_leaving(group)
         if version >= 3:

@@ -68,10 +68,12 @@ class ShareOffsets:
     # -- describe
 
     def describe(self, group_id: str, places: Collection[Place], then: Callable[[Starts], None]) -> None:
-        """Find the start offsets of share-partitions, and their lags."""
+        """Find the start offsets of share-partitions, and their lags. Partitions that do not exist cost no request."""
+        by_id = self._metadata.image.by_id
+        existing = [place for place in places if place[0] in by_id and 0 <= place[1] < len(by_id[place[0]].partitions)]
 
         def read(summaries: Summaries) -> None:
-            starts = {}
+            starts = dict.fromkeys(places, Start(error=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))
             finished: dict[Place, int] = {}
             for place, summary in summaries.items():
                 if isinstance(summary, ErrorCode):
@@ -91,7 +93,7 @@ class ShareOffsets:
 
             self.find_ends(list(finished), found)
 
-        self._states.read(group_id, places, read)
+        self._states.read(group_id, existing, read)
 
     def find_ends(self, places: list[Place], then: Callable[[dict[Place, int | ErrorCode]], None]) -> None:
         """Ask the leaders for the ends of partitions."""
