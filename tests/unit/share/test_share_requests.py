@@ -1,6 +1,7 @@
 """Share groups on one broker: locks, limits, failed writes, and a state that survives a restart."""
 
 import random
+from itertools import pairwise
 from unittest.mock import Mock
 
 import pytest
@@ -63,6 +64,23 @@ def test_record_is_available_again_when_its_lock_expires(shares):
     assert first.accept(1, 1) == ErrorCode.INVALID_RECORD_STATE
     assert first.accept(0, 0) == 0
     assert shares.stored() == (0, [(0, 0, 2, 1), (1, 2, 0, 1)])
+
+
+@pytest.mark.parametrize("leaves", [False, True])
+def test_delivery_counts_are_stored_when_the_disk_has_room_again(shares, leaves):
+    member = ShareMember(shares, "m1")
+    member.fetch()
+    shares.world.disk.full = True
+    if leaves:
+        member.leave()
+    for _ in range(60):
+        wait(shares.world, 1000)
+    shares.world.disk.full = False
+    assert shares.stored() == (0, [])
+    for _ in range(3):
+        wait(shares.world, 1000)
+    shares.world.restart()
+    assert ShareMember(shares, "m2").fetch() == [(0, b"a", 2), (1, b"b", 2), (2, b"c", 2)]
 
 
 def test_one_fetch_stops_at_the_limit_of_records_in_flight():
@@ -275,6 +293,8 @@ def test_stored_record_never_goes_back_to_an_earlier_state():
                     each[offset] = one[2:] if one.state else max(one[2:], each.get(offset, ()))
             each = {offset: state for offset, state in each.items() if offset >= start_offset}
             assert each == {offset: one[2:] for one in stored for offset in range(one[0], one[1] + 1)}
+            assert decode_state(encode_state(Stored(0, batches=stored), 0)).batches == stored
+            assert all(one[1] + 1 < other[0] or one[2:] != other[2:] for one, other in pairwise(stored))
 
 
 def test_fetched_records_count_for_the_quota_of_the_client(shares):

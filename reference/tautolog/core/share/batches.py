@@ -7,7 +7,9 @@ from base64 import urlsafe_b64encode
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
 from enum import IntEnum
+from itertools import chain, starmap
 from operator import attrgetter
+from struct import Struct
 from typing import Final, NamedTuple
 
 NO_OFFSET: Final = -1
@@ -34,6 +36,21 @@ class Batch(NamedTuple):
     last_offset: int
     state: int
     deliveries: int
+
+
+_ENCODED: Final = Struct(">qqbhx")
+"""A batch in a record of the share coordinator. The last byte says that it has no tagged fields."""
+
+
+class _Merged(tuple[Batch, ...]):  # noqa: SLOT001  # a tuple cannot have other slots
+    """A result of `overlay`. Each write stores all batches, so it keeps their bytes, and only the changed ones are encoded."""
+
+    encoded: bytes
+
+
+def encode_batches(batches: Sequence[Batch]) -> bytes:
+    """The batches as a record has them, without their number."""
+    return batches.encoded if isinstance(batches, _Merged) else b"".join(starmap(_ENCODED.pack, batches))
 
 
 class Stored(NamedTuple):
@@ -81,8 +98,14 @@ def overlay(batches: Sequence[Batch], newer: Iterable[Batch], start_offset: int)
     (Batch(first_offset=1, last_offset=1, state=0, deliveries=1), Batch(first_offset=2, last_offset=4, state=2, deliveries=1), \
 Batch(first_offset=5, last_offset=9, state=0, deliveries=1))
     """
-    merged = list(batches)
-    for new in newer:
+    known = batches if isinstance(batches, _Merged) else ()
+    merged, encoded = list(known), bytearray(encode_batches(known))
+
+    def replace(begin: int, end: int, parts: list[Batch]) -> None:
+        merged[begin:end] = parts
+        encoded[begin * _ENCODED.size : end * _ENCODED.size] = encode_batches(parts)
+
+    for new in newer if known else chain(batches, newer):
         if new.first_offset > new.last_offset:
             continue
         begin = bisect_left(merged, new.first_offset, key=attrgetter("last_offset"))
@@ -95,14 +118,23 @@ Batch(first_offset=5, last_offset=9, state=0, deliveries=1))
                 rest = rest._replace(first_offset=old.last_offset + 1)
             else:
                 parts += old._replace(last_offset=new.first_offset - 1), old._replace(first_offset=new.last_offset + 1)
-        merged[begin:end] = sorted(part for part in (*parts, rest) if part.first_offset <= part.last_offset)
-    result: list[Batch] = []
-    for batch in merged:
-        if batch.last_offset < start_offset:
-            continue
-        before = result[-1] if result else None
-        if before is not None and before[1:] == (batch.first_offset - 1, *batch[2:]):
-            result[-1] = before._replace(last_offset=batch.last_offset)
+        parts = sorted(part for part in (*parts, rest) if part.first_offset <= part.last_offset)
+        before = max(begin - 1, 0)
+        replace(before, end + 1, _joined([*merged[before:begin], *parts, *merged[end : end + 1]]))
+    below = bisect_left(merged, start_offset, key=attrgetter("last_offset"))
+    first = [one._replace(first_offset=max(one.first_offset, start_offset)) for one in merged[below : below + 1]]
+    replace(0, below + 1, first)
+    result = _Merged(merged)
+    result.encoded = bytes(encoded)
+    return result
+
+
+def _joined(batches: list[Batch]) -> list[Batch]:
+    """Join neighbours with the same state."""
+    joined: list[Batch] = []
+    for batch in batches:
+        if joined and joined[-1][1:] == (batch.first_offset - 1, *batch[2:]):
+            joined[-1] = joined[-1]._replace(last_offset=batch.last_offset)
         else:
-            result.append(batch._replace(first_offset=max(batch.first_offset, start_offset)))
-    return tuple(result)
+            joined.append(batch)
+    return joined

@@ -19,11 +19,12 @@ model: here, deleted records are not in flight any more, even if a member still 
 from __future__ import annotations
 
 import sys
-from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from bisect import bisect_left, insort
+from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
+from itertools import takewhile
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.protections import Protection
@@ -144,7 +145,7 @@ class Run:
 
     def continues(self, before: Run) -> bool:
         """Whether nothing but the offsets differs from the run before it."""
-        return all(getattr(self, name) == getattr(before, name) for name in _SAME)
+        return bool(_SAME(self) == _SAME(before))
 
     def free(self, limits: Limits) -> None:
         """No member has the records any more. After the last delivery, they are archived."""
@@ -156,9 +157,112 @@ class Run:
         return Batch(self.first, self.last, self.state, self.deliveries)
 
 
-_SAME: Final = ("state", "deliveries", "unit", "lock", "before", "write", "rejected")
+_SAME: Final = attrgetter("state", "deliveries", "unit", "lock", "before", "write", "rejected")
+_FIRST: Final = attrgetter("first")
+
+Index: TypeAlias = list[tuple[Any, int]]
 
 _OUTCOMES: Final = {Answer.GAP: RecordState.ARCHIVED, Answer.ACCEPT: RecordState.ACKNOWLEDGED}
+
+
+class RunTable:
+    """The runs in the order of their offsets, with indexes. So the work of a request does not grow with the records in flight.
+
+    An index is a sorted list of pairs: a label, and the first offset of a run. Change a run only between `withdraw` and `enter`.
+    """
+
+    def __init__(self, *, free_while_written: bool) -> None:
+        self._free_while_written = free_while_written
+        self.runs: list[Run] = []
+        self.finished = 0
+        """The number of finished records."""
+        self.free: Index = []
+        """The runs that a member can acquire. All labels are 0."""
+        self.archiving: Index = []
+        """The runs that wait for dead letters. All labels are 0."""
+        self.by_deadline: Index = []
+        self.by_member: Index = []
+        self.by_write: Index = []
+        self._changed: list[int] = []  # the first offsets of the runs that may be equal to a neighbour
+
+    def is_free(self, run: Run) -> bool:
+        """Whether a member can acquire these records: no acknowledgement of them is being stored."""
+        return run.state is RecordState.AVAILABLE and (not run.write or self._free_while_written)
+
+    def _entries(self, run: Run) -> Iterator[tuple[Index, int | str]]:
+        if run.lock is not None:
+            yield self.by_deadline, run.lock.deadline_ms
+            yield self.by_member, run.lock.member_id
+        if self.is_free(run):
+            yield self.free, 0
+        if run.write:
+            yield self.by_write, run.write
+        elif run.state is RecordState.ARCHIVING:
+            yield self.archiving, 0
+
+    def enter(self, run: Run) -> None:
+        """Add a new or changed run to the indexes."""
+        for index, label in self._entries(run):
+            insort(index, (label, run.first))
+        if run.state in FINISHED:
+            self.finished += run.size
+        self._changed.append(run.first)
+
+    def withdraw(self, run: Run) -> None:
+        """Remove a run from the indexes."""
+        for index, label in self._entries(run):
+            del index[bisect_left(index, (label, run.first))]
+        if run.state in FINISHED:
+            self.finished -= run.size
+
+    def changing(self, runs: Iterable[Run]) -> Iterator[Run]:
+        """Yield each run for a change of its state. The caller must not leave the loop early."""
+        for run in runs:
+            self.withdraw(run)
+            yield run
+            self.enter(run)
+
+    def at(self, first: int) -> Run:
+        """Return the run that begins at this offset."""
+        return self.runs[bisect_left(self.runs, first, key=_FIRST)]
+
+    def find(self, index: Index, lowest: int | str, highest: int | str) -> list[Run]:
+        """Return the runs with labels from `lowest` to `highest`, in the order of their offsets."""
+        entries = index[bisect_left(index, (lowest,)) : bisect_left(index, (highest, sys.maxsize))]
+        return [self.at(first) for first in sorted(first for _, first in entries)]
+
+    def between(self, first: int, last: int) -> list[Run]:
+        """Return the runs from `first` to `last`. Cut the runs at both ends."""
+        begin = self.cut(first)
+        return self.runs[begin : self.cut(last + 1)]
+
+    def cut(self, offset: int) -> int:
+        """Return the position of the first run from `offset` on. Cut the run that contains it."""
+        position = bisect_left(self.runs, offset, key=_FIRST)
+        if position and (run := self.runs[position - 1]).last >= offset:
+            self.withdraw(run)
+            self.runs.insert(position, run.cut(offset))
+            self.enter(run)
+            self.enter(self.runs[position])
+        return position
+
+    def drop(self, count: int) -> None:
+        """Remove the first runs."""
+        for run in self.runs[:count]:
+            self.withdraw(run)
+        del self.runs[:count]
+
+    def join(self) -> None:
+        """Join the changed runs with equal neighbours."""
+        runs = self.runs
+        for first in sorted(set(self._changed)):
+            found = bisect_left(runs, first, key=_FIRST)
+            for position in (found + 1, found):
+                if 0 < position < len(runs) and runs[position].continues(runs[position - 1]):
+                    self.withdraw(runs[position])
+                    for run in self.changing([runs[position - 1]]):
+                        run.last = runs.pop(position).last
+        self._changed.clear()
 
 
 class InFlight:
@@ -168,7 +272,8 @@ class InFlight:
         self.limits = limits
         self._without = without
         self.start_offset = self.end_offset = stored.start_offset
-        self.runs: list[Run] = []
+        self._table = RunTable(free_while_written=Protection.KAFKA_18084_ACQUIRE_WHEN_SETTLED in without)
+        self.runs = self._table.runs
         """All records in flight, in the order of their offsets, without gaps."""
         self._writes = 0
         for first, last, state, deliveries in stored.batches:
@@ -184,19 +289,13 @@ class InFlight:
 
     def next_offset(self) -> int | None:
         """The first record that a member can acquire, or None if too many records are in flight."""
-        for run in self.runs:
-            if self._is_free(run):
-                return run.first
+        if self._table.free:
+            return self._table.free[0][1]
         return self.end_offset if self.end_offset - self.start_offset < self.limits.records else None
 
     def next_deadline(self) -> int | None:
         """The time at which the next lock expires, or None."""
-        return min((run.lock.deadline_ms for run in self.runs if run.lock is not None), default=None)
-
-    def _is_free(self, run: Run) -> bool:
-        """Whether a member can acquire these records: no acknowledgement of them is being stored."""
-        settled = not run.write or Protection.KAFKA_18084_ACQUIRE_WHEN_SETTLED in self._without
-        return run.state is RecordState.AVAILABLE and settled
+        return self._table.by_deadline[0][0] if self._table.by_deadline else None
 
     # -- acquiring
 
@@ -210,23 +309,23 @@ class InFlight:
             if batch.aborted:
                 self._skip(batch.first_offset, batch.last_offset)
         taken: list[Run] = []
-        size = position = 0
+        table, size = self._table, 0
         last = log[-1].last_offset
-        while position < len(self.runs) or self._extend(log, request, size):
-            run = self.runs[position]
-            position += 1
+        while table.free or self._extend(log, request, size):
+            if not table.free:  # the new records are aborted
+                continue
+            run = table.at(table.free[0][1])
             if run.first > last or (size >= request.records and (request.strict or run.unit != taken[-1].unit)):
                 break
-            if not self._is_free(run):
-                continue
             careful = self._careful(run)
             most = min(careful or run.size, last - run.first + 1)
             if request.strict:
                 most = min(most, request.records - size)
-            if most < run.size:
-                self.runs.insert(position, run.cut(run.first + most))
+            table.cut(run.first + most)
+            table.withdraw(run)
             run.state, run.deliveries = RecordState.ACQUIRED, run.deliveries + 1
             run.lock = Lock(request.member_id, now_ms + self.limits.lock_ms)
+            table.enter(run)
             taken.append(run)
             size += most
             if careful:
@@ -269,11 +368,12 @@ class InFlight:
     def _append(self, first: int, state: RecordState, deliveries: int) -> None:
         """Add a run from `first` to the end offset."""
         self.runs.append(Run(first, self.end_offset - 1, state, deliveries, (first, self.end_offset - first)))
+        self._table.enter(self.runs[-1])
 
     def _skip(self, first: int, last: int) -> None:
         """Archive records that are not delivered."""
-        for run in self._between(first, last):
-            if self._is_free(run):
+        for run in self._table.changing(self._table.between(first, last)):
+            if self._table.is_free(run):
                 run.state = RecordState.ARCHIVED
 
     # -- acknowledging
@@ -290,21 +390,21 @@ class InFlight:
             if last >= self.end_offset:  # as in Kafka, it depends on the other records
                 error = ErrorCode.INVALID_REQUEST if self.runs else ErrorCode.INVALID_RECORD_STATE
             for begin, end, answer in _equal_answers(first, last, answers):
-                runs = [] if error else self._between(begin, end)
+                runs = [] if error else self._table.between(begin, end)
                 if not all(self._has(member_id, run) for run in runs):
                     error = ErrorCode.INVALID_RECORD_STATE
                 elif answer is Answer.RENEW:
                     renewed += runs
                 else:
-                    for run in runs:
+                    for run in self._table.changing(runs):
                         self._take(run, answer)
             if error:
                 self.settle(self._writes, -sys.maxsize, stored=False)  # no lock expires here: nobody would store that
                 return error
-        for run in renewed:
+        for run in self._table.changing(renewed):
             if run.lock is not None:  # the next batch can have another answer for the same record
                 run.lock = Lock(member_id, now_ms + self.limits.lock_ms)
-        return self._changes([run for run in self.runs if run.write == self._writes])
+        return self._changes(self._table.find(self._table.by_write, self._writes, self._writes))
 
     def _has(self, member_id: str, run: Run) -> bool:
         anybody = Protection.SHARE_ACKNOWLEDGED_BY_HOLDER in self._without
@@ -320,9 +420,7 @@ class InFlight:
     def settle(self, number: int, now_ms: int, *, stored: bool) -> None:
         """An acknowledgement is stored, or cannot be stored (`store_write` and `fail_write` in the model)."""
         limited = Protection.KAFKA_19476_LIMIT_AFTER_TIMEOUT not in self._without
-        for run in self.runs:
-            if run.write != number:
-                continue
+        for run in self._table.changing(self._table.find(self._table.by_write, number, number)):
             before, run.before, run.write = run.before, None, 0
             if stored or before is None:
                 continue
@@ -334,26 +432,26 @@ class InFlight:
 
     def expire(self, now_ms: int) -> Changes:
         """Free the records whose locks have expired (`expire_lock` in the model)."""
-        return self._free(lambda lock: lock.deadline_ms <= now_ms)
+        return self._free(self._table.find(self._table.by_deadline, -sys.maxsize, now_ms))
 
     def end_session(self, member_id: str) -> Changes:
         """Free all records of a member. Their deliveries count."""
+        held = self._table.find(self._table.by_member, member_id, member_id)
         if Protection.KAFKA_19972_SESSION_COUNTS in self._without:
-            for run in self.runs:
-                run.deliveries -= run.lock is not None and run.lock.member_id == member_id
-        return self._free(lambda lock: lock.member_id == member_id)
+            for run in self._table.changing(held):
+                run.deliveries -= 1
+        return self._free(held)
 
-    def _free(self, ends: Callable[[Lock], bool]) -> Changes:
+    def _free(self, freed: list[Run]) -> Changes:
         self._writes += 1
-        freed = [run for run in self.runs if run.lock is not None and ends(run.lock)]
-        for run in freed:
+        for run in self._table.changing(freed):
             run.free(self.limits)
         changes = self._changes(freed)
         self._advance()
         return changes
 
     def _changes(self, runs: list[Run]) -> Changes:
-        finished = min(sum(run.size for run in self.runs if run.state in FINISHED), MOST_FINISHED)
+        finished = min(self._table.finished, MOST_FINISHED)
         return Changes(self._writes, self.start_offset, finished, [run.stored() for run in runs])
 
     # -- dead letters
@@ -362,16 +460,15 @@ class InFlight:
         """The records that wait for dead letters. The reason is not stored, so a new leader derives it from the delivery count."""
         return [
             Undeliverable(run.first, run.last, run.deliveries, run.rejected or run.deliveries < self.limits.deliveries)
-            for run in self.runs
-            if run.state is RecordState.ARCHIVING and not run.write
+            for run in self._table.find(self._table.archiving, 0, 0)
         ]
 
     def archive(self, records: Iterable[Undeliverable], written_to: int) -> Changes:
         """Archive those of these records whose offset is at most `written_to`. Return the states of all of them."""
         self._writes += 1
-        self._cut(written_to + 1)
-        runs = [run for one in records for run in self._between(one.first_offset, one.last_offset)]
-        for run in runs:
+        self._table.cut(written_to + 1)
+        runs = [run for one in records for run in self._table.between(one.first_offset, one.last_offset)]
+        for run in self._table.changing(runs):
             if run.last <= written_to:
                 run.state = RecordState.ARCHIVED
         changes = self._changes(runs)
@@ -383,7 +480,7 @@ class InFlight:
     def delete_records(self, log_start_offset: int) -> None:
         """The log start offset has moved, so the start offset is at least there."""
         if log_start_offset > self.start_offset:
-            self.runs = self.runs[self._cut(log_start_offset) :]
+            self._table.drop(self._table.cut(log_start_offset))
             self.start_offset = log_start_offset
             self.end_offset = max(self.end_offset, log_start_offset)
             self._advance()
@@ -391,27 +488,11 @@ class InFlight:
     def _advance(self) -> None:
         """Join equal runs, and move the start offset past finished records (`advance_start_offset` in the model)."""
         early = Protection.KAFKA_19436_START_AFTER_WRITE in self._without
-        joined: list[Run] = []
-        for run in self.runs:
-            if not joined and run.state in FINISHED and (not run.write or early):
-                self.start_offset = run.last + 1
-            elif joined and run.continues(joined[-1]):
-                joined[-1].last = run.last
-            else:
-                joined.append(run)
-        self.runs = joined
-
-    def _between(self, first: int, last: int) -> list[Run]:
-        """Return the runs from `first` to `last`. Cut the runs at both ends."""
-        begin = self._cut(first)
-        return self.runs[begin : self._cut(last + 1)]
-
-    def _cut(self, offset: int) -> int:
-        """Return the position of the first run from `offset` on. Cut the run that contains it."""
-        position = bisect_left(self.runs, offset, key=attrgetter("first"))
-        if position and self.runs[position - 1].last >= offset:
-            self.runs.insert(position, self.runs[position - 1].cut(offset))
-        return position
+        passed = list(takewhile(lambda run: run.state in FINISHED and (not run.write or early), self.runs))
+        if passed:
+            self.start_offset = passed[-1].last + 1
+            self._table.drop(len(passed))
+        self._table.join()
 
 
 def _equal_answers(first: int, last: int, answers: Sequence[int]) -> Iterator[tuple[int, int, Answer]]:

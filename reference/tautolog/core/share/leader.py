@@ -15,6 +15,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, TypeAlias
 
+from tautolog.core.backlog import RETRY_MS
 from tautolog.core.channel import BrokerChannel
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
@@ -26,7 +27,7 @@ from tautolog.core.partition.replicas import Replicas
 from tautolog.core.ports import StorageError
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.runtime import Runtime
-from tautolog.core.share.batches import NO_OFFSET, Stored
+from tautolog.core.share.batches import NO_OFFSET, Batch, Stored, overlay
 from tautolog.core.share.dead_letters import DeadLetters
 from tautolog.core.share.in_flight import Acknowledged, Answer, Changes, InFlight, Limits
 from tautolog.core.share.records import Key
@@ -44,7 +45,7 @@ class SharePartition:
     """One share-partition, in one leader epoch.
 
     `in_flight` is None until the state was read, and `error` is set if it cannot be read. `waiting` has the fetches that wait for records
-    which are released.
+    which are released. `owed` has the changes that no member waits for, and whose write has failed.
     """
 
     __slots__ = (
@@ -53,6 +54,7 @@ class SharePartition:
         "in_flight",
         "key",
         "leader_epoch",
+        "owed",
         "partition",
         "queue",
         "state_epoch",
@@ -71,6 +73,7 @@ class SharePartition:
         self.waiting: dict[WaitingConsumer, None] = {}
         self.timer: Timer | None = None
         self.queue: list[tuple[Changes, Then]] = []
+        self.owed: tuple[Batch, ...] = ()
         self.writes = False
         self.archives = False
 
@@ -266,17 +269,34 @@ class ShareLeader:
 
     def _expire(self, shared: SharePartition) -> None:
         shared.timer = None
-        if shared.in_flight is not None and shared.current:
+        self._free_expired(shared)
+
+    def _free_expired(self, shared: SharePartition) -> None:
+        if not shared.current:
+            shared.owed = ()
+            self._forget_unused(shared)
+        elif shared.in_flight is not None:
             self._freed(shared, shared.in_flight.expire(self._runtime.now.monotonic_ms))
             self.watch_locks(shared)
 
     def _freed(self, shared: SharePartition, changes: Changes) -> None:
         """Records are available again. Their delivery counts are stored (`write_state`), but nobody waits for that."""
-        if changes.batches:
-            self._store(shared, changes, lambda _: None)
+        if changes.batches or shared.owed:
+            changes, shared.owed = changes._replace(batches=[*shared.owed, *changes.batches]), ()
+            self._store(shared, changes, partial(self._repeat_if_failed, shared, changes))
             shared.wake()
         else:
             self._forget_unused(shared)
+
+    def _repeat_if_failed(self, shared: SharePartition, changes: Changes, error: ErrorCode) -> None:
+        """No member would repeat this write. Without it, the next leader could deliver a record more often than permitted.
+
+        After other errors, the state belongs to another leader or has been replaced.
+        """
+        if error is ErrorCode.COORDINATOR_NOT_AVAILABLE and shared.current:
+            if not shared.owed:
+                self._runtime.after(RETRY_MS, partial(self._free_expired, shared))
+            shared.owed = overlay(shared.owed, changes.batches, 0)
 
     def _store(self, shared: SharePartition, changes: Changes, then: Then) -> None:
         shared.queue.append((changes, then))
@@ -313,7 +333,7 @@ class ShareLeader:
         shared.wake()
 
     def _forget_unused(self, shared: SharePartition) -> None:
-        if shared.key.group_id in self._unused and not shared.writes and not shared.archives:
+        if shared.key.group_id in self._unused and not (shared.writes or shared.archives or shared.owed):
             self._forget(shared)
 
     # -- dead letters
@@ -334,7 +354,12 @@ class ShareLeader:
             if offset is None or not shared.current:
                 self._runtime.after(ARCHIVE_AGAIN_MS, again)
             else:
-                self._store(shared, in_flight.archive(records, offset), lambda _: again())
+                changes = in_flight.archive(records, offset)
+                self._store(shared, changes, partial(archived, changes))
+
+        def archived(changes: Changes, error: ErrorCode) -> None:
+            self._repeat_if_failed(shared, changes, error)
+            again()
 
         def again() -> None:
             shared.archives = False

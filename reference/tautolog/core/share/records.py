@@ -5,13 +5,15 @@ Each record has the whole state of a share-partition (Kafka's ShareSnapshot). So
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from struct import Struct
 from typing import Final, NamedTuple
 
 from tautolog.core.messages._base import Buffer
 from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.fields import INT8, INT16, INT32, INT64, Layout, array
-from tautolog.core.share.batches import Batch, Stored
+from tautolog.core.records.fields import INT8, INT16, INT32, INT64, Kind, Layout, array
+from tautolog.core.records.varint import write_unsigned
+from tautolog.core.share.batches import Batch, Stored, encode_batches
 
 _VERSION: Final = b"\0\0"
 _LENGTH: Final = Struct(">hh")
@@ -33,10 +35,16 @@ class _Value(NamedTuple):
     start_offset: int
     create_timestamp: int
     write_timestamp: int
-    state_batches: list[Batch]
+    state_batches: Sequence[Batch]
     delivery_complete_count: int = -1
 
 
+def _write_batches(out: bytearray, batches: Sequence[Batch]) -> None:
+    write_unsigned(out, len(batches) + 1)
+    out += encode_batches(batches)
+
+
+_BATCH: Final = Layout(Batch, {"first_offset": INT64, "last_offset": INT64, "state": INT8, "deliveries": INT16})
 _LAYOUT: Final = Layout(
     _Value,
     {
@@ -46,9 +54,7 @@ _LAYOUT: Final = Layout(
         "start_offset": INT64,
         "create_timestamp": INT64,
         "write_timestamp": INT64,
-        "state_batches": array(
-            Layout(Batch, {"first_offset": INT64, "last_offset": INT64, "state": INT8, "deliveries": INT16}).kind
-        ),
+        "state_batches": Kind(_write_batches, array(_BATCH.kind).read),
     },
     {0: ("delivery_complete_count", INT32)},
 )
@@ -81,7 +87,7 @@ def encode_state(state: Stored, wall_ms: int) -> bytes:
         state.start_offset,
         wall_ms,
         wall_ms,
-        list(state.batches),
+        state.batches,
         state.finished,
     )
     return _VERSION + _LAYOUT.encode(value)
