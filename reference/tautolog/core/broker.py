@@ -73,12 +73,11 @@ class Broker(Services):
                 if handle is None:
                     return
             answer = handle(self, sender, message)
+            if answer is not None:
+                after = control.answer_after(message) if sender.listener == CONTROLLERS else Durable.DATA
+                self.outbox.append(Reply(message.token, answer, after))
         except Exception as error:  # noqa: BLE001  # a failure stays where it happened
             self._end_request(sender, message, error)
-            return
-        if answer is not None:
-            after = control.answer_after(message) if sender.listener == CONTROLLERS else Durable.DATA
-            self.outbox.append(Reply(message.token, answer, after))
 
     def _end_request(self, sender: Peer, request: Request, error: Exception) -> None:
         """End a request whose handler has raised an exception. A `ProtocolError` is the fault of the client, any other is a bug.
