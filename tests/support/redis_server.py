@@ -9,6 +9,8 @@ import sys
 from pathlib import Path
 
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from support.served import wait_for
 
@@ -29,25 +31,27 @@ def find():
     return next((str(path) for path in places if path.is_file()), None)
 
 
-class RedisServer:
-    """One server on a free port. It has the same port after a restart."""
+def free_port():
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return probe.getsockname()[1]
 
-    def __init__(self, folder, *options):
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port = probe.getsockname()[1]
-        self.command = [
-            find(),
-            "--port",
-            str(self.port),
-            "--bind",
-            "127.0.0.1",
-            "--dir",
-            str(folder),
-            "--save",
-            "",
-            *options,
-        ]
+
+class RedisServer:
+    """One server on a free port. It has the same port after a restart. With `config`, it is a Sentinel."""
+
+    def __init__(self, folder, *options, program=None, config=None, access=None):
+        self.port = free_port()
+        self.access = access or {}
+        folder = Path(folder)
+        folder.mkdir(exist_ok=True)
+        self.command = [program or find()]
+        if config:
+            (folder / "sentinel.conf").write_text(config)
+            self.command += [str(folder / "sentinel.conf"), "--sentinel"]
+        tls = self.access.get("ssl")
+        self.command += ["--port", "0", "--tls-port", str(self.port)] if tls else ["--port", str(self.port)]
+        self.command += ["--bind", "127.0.0.1", "--dir", str(folder), *([] if config else ["--save", ""]), *options]
         self.url = f"redis://127.0.0.1:{self.port}/0"
 
     def start(self):
@@ -55,10 +59,17 @@ class RedisServer:
         wait_for(self.answers)
         return self
 
+    def client(self):
+        retry = Retry(NoBackoff(), 0)
+        return redis.Redis("127.0.0.1", self.port, decode_responses=True, retry=retry, **self.access)
+
+    def ask(self, *command):
+        with self.client() as client:
+            return client.execute_command(*command)
+
     def answers(self):
         try:
-            with redis.Redis(port=self.port) as client:
-                return client.ping()
+            return self.ask("PING")
         except redis.ConnectionError:
             return False
 

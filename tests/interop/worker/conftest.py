@@ -1,13 +1,15 @@
-"""Fixtures with every store: `memory:`, SQLite in a file, a real Redis."""
+"""Fixtures with every store: `memory:`, SQLite in a file, and real servers of Redis and Valkey."""
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import ExitStack
 
 import pytest
 import redis
 
 from support import redis_server as server
+from support import redis_setups
 from tautolog.experiments.systems.kafka import ApacheKafka
 from tautolog.worker.store.memory import MemoryStore
 from tautolog.worker.store.redis import RedisStore
@@ -45,7 +47,7 @@ class Stores:
         """Move the clock."""
         self.clock.now += seconds
         if self.redis:  # it has a clock of its own: shorten what is left
-            with redis.Redis(port=self.redis.port) as client:
+            with self.redis.primary.client() as client:
                 for key in client.scan_iter():
                     left = client.pttl(key)
                     if left > 0:
@@ -68,9 +70,30 @@ def empty_redis(redis_server):
     return redis_server
 
 
-@pytest.fixture(params=["memory", "sqlite", "redis"])
-def stores(request, tmp_path):
-    return Stores(request.param, tmp_path, request.getfixturevalue("empty_redis") if request.param == "redis" else None)
+@pytest.fixture(scope="module")
+def setups(tmp_path_factory):
+    """A function that returns the empty servers of a kind. The tests of a module share them."""
+    started = {}
+    with ExitStack() as stack:
+
+        def empty(kind):
+            if kind not in started:
+                started[kind] = stack.enter_context(redis_setups.running(kind, tmp_path_factory.mktemp(kind)))
+            started[kind].primary.ask("FLUSHALL")
+            return started[kind]
+
+        yield empty
+
+
+@pytest.fixture(
+    params=[
+        *("memory", "sqlite", "redis", "redis-sentinel", "redis-cluster", "valkey"),
+        *(pytest.param(kind, marks=pytest.mark.nightly) for kind in ("valkey-sentinel", "valkey-cluster")),
+    ]
+)
+def stores(request, tmp_path, setups):
+    kind = request.param
+    return Stores(kind, tmp_path, None if kind in {"memory", "sqlite"} else setups(kind))
 
 
 @pytest.fixture

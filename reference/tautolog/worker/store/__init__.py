@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from tautolog.worker.store.base import (
     DeadLetter,
     Form,
@@ -47,17 +49,20 @@ def open_store(url: str, group: str) -> Store:
 
     >>> open_store("memory:", "orders").group
     'orders'
-    >>> open_store("postgres://db", "orders")
+    >>> open_store("postgres://db", "orders")  # doctest: +ELLIPSIS
     Traceback (most recent call last):
         ...
-    tautolog.worker.store.base.StoreError: unknown store 'postgres://db': give memory:, sqlite:///PATH or redis://HOST:PORT/DB
+    tautolog.worker.store.base.StoreError: unknown store 'postgres://db': give memory:, sqlite:///PATH or redis://...
     """
     if url == "memory:":
         return MemoryStore(group)
     if url.startswith("sqlite:///") and url != "sqlite:///":
         return SqliteStore(group, url.removeprefix("sqlite:///"))
-    if url.startswith(("redis://", "rediss://")):
+    if re.match(r"rediss?(\+sentinel|\+cluster)?://", url):
         from tautolog.worker.store.redis import RedisStore  # noqa: PLC0415  # others need no Redis client
 
         return RedisStore(group, url)
-    raise StoreError(f"unknown store {without_login(url)!r}: give memory:, sqlite:///PATH or redis://HOST:PORT/DB")
+    raise StoreError(
+        f"unknown store {without_login(url)!r}: give memory:, sqlite:///PATH or redis://HOST:PORT/DB "
+        "(also redis+sentinel:// and redis+cluster://)"
+    )

@@ -9,6 +9,7 @@ crashes between two calls, its unsaved messages are processed again.
 
 from __future__ import annotations
 
+import re
 from abc import ABC, abstractmethod
 from bisect import bisect_right
 from collections.abc import Collection, Iterable, Mapping
@@ -319,6 +320,8 @@ def without_login(url: str) -> str:
 
     >>> without_login("redis://:secret@localhost:6379/0")
     'redis://localhost:6379/0'
+    >>> without_login("redis+sentinel://one,two/shop?sentinel_password=se@cret")
+    'redis+sentinel://one,two/shop'
     """
-    scheme, slashes, rest = url.partition("://")
+    scheme, slashes, rest = re.split(r"(?i)[?&]\w*password=", url)[0].partition("://")
     return scheme + slashes + rest.rpartition("@")[2]

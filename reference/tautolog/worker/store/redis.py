@@ -9,13 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from itertools import chain
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 from uuid import uuid4
 
 from attrs import asdict
@@ -39,43 +37,38 @@ from tautolog.worker.store.base import (
     WorkerStatus,
     hash_of,
     union,
-    without_login,
 )
 from tautolog.worker.store.commands import Commands, Queue
+from tautolog.worker.store.redis_errors import BROKEN, ELSEWHERE, PASSING, code_of, is_about_another_slot
+from tautolog.worker.store.redis_primary import primary_of
 
 SAVE, SEEN, LEASE, RELEASE = (
     Path(__file__).with_name(f"{name}.lua").read_text(encoding="utf-8") for name in ("save", "seen", "lease", "release")
 )
-CONNECTIONS = 10_000
-"""The maximum number of connections. Each open transaction needs its own connection."""
-DEMOTED = re.compile(r"read only replica|Link with MASTER is down")
-PASSING = re.compile(r"\b(BUSY|LOADING|MISCONF|NOREPLICAS|OOM) |No matching script")
-"""Errors that end without the worker. The text decides, because redis-py has classes for only some, and none inside a script."""
 RETRY_SECONDS = 0.5
 """The delay between attempts to find the result of a transaction after its connection broke."""
 
 
 class RedisStore(Store):
-    """A store in one Redis server."""
+    """A store in one Redis server, which Sentinel or a cluster may replace."""
 
     def __init__(self, group: str, url: str) -> None:
         super().__init__(group)
         self._prefix = f"tautolog:{{{group}}}:"
-        try:
-            int(urlsplit(url).path[1:] or 0)  # redis-py uses database 0 if this is not a number
-            self._redis = Redis.from_url(url, decode_responses=True, max_connections=CONNECTIONS)
-        except ValueError as error:
-            raise StoreError(f"the store {without_login(url)!r} is not redis://HOST:PORT/DB: {error}") from None
+        self._primary = primary_of(url, self._prefix)
+        self._name = self._primary.name
         self._save, self._seen, self._lease, self._release = map(
-            self._redis.register_script, (SAVE, SEEN, LEASE, RELEASE)
+            self._primary.latest.register_script, (SAVE, SEEN, LEASE, RELEASE)
         )
-        options = self._redis.connection_pool.connection_kwargs
-        self._name = f"Redis at {options.get('host', 'localhost')}:{options.get('port', 6379)}"
 
     async def open(self) -> None:
         """Connect. Raises `StoreError` if this Redis may evict keys."""
-        async with self._failures():
-            memory = await self._redis.info("memory")
+        try:
+            async with self._server() as client:
+                memory = await client.info("memory")
+        except BaseException:
+            await self.close()
+            raise
         policy = memory.get("maxmemory_policy", "noeviction")
         if policy != "noeviction":
             await self.close()
@@ -86,11 +79,11 @@ class RedisStore(Store):
 
     async def close(self) -> None:
         """Close the connections."""
-        await self._redis.aclose()
+        await self._primary.close()
 
     async def load(self, partitions: Collection[Partition]) -> dict[Partition, Known]:
         """Read one hash for each partition."""
-        async with self._failures(), self._redis.pipeline(transaction=False) as pipe:
+        async with self._server() as client, client.pipeline(transaction=False) as pipe:
             for partition in partitions:
                 pipe.hmget(self._key("partition", partition), ["finished", "attempts", "dead", "notes", "open"])
             rows = await pipe.execute()
@@ -98,8 +91,8 @@ class RedisStore(Store):
 
     async def forget(self, partition: Partition) -> None:
         """Delete the hash of the partition."""
-        async with self._failures():
-            await self._redis.delete(self._key("partition", partition))
+        async with self._server() as client:
+            await client.delete(self._key("partition", partition))
 
     async def seen(self, ids: Collection[str]) -> set[str]:
         """Look up the hashes of the ids."""
@@ -122,27 +115,35 @@ class RedisStore(Store):
         If one command fails, Redis does not undo the others. Then the message is rejected, not retried.
         """
         ticket = self._key("transaction", uuid4().hex)
-        pipe, queue = self._redis.pipeline(), Queue()
+        client = await self._primary.client()
+        pipe, queue = client.pipeline(), Queue()
         try:
-            async with self._failures():
+            async with self._server(client):
                 await pipe.watch(ticket, *(self._key("holder", name) for name in held))
             await self._check(held)
-            yield Commands(self._redis, queue)
+            yield Commands(client, queue)
             queue.open = False
+            if client is not self._primary.latest:
+                raise StoreUnavailable(f"{self._name} got another primary during a transaction")
             pipe.multi()  # type: ignore[no-untyped-call]  # redis-py
             pipe.scripts |= queue.scripts
             for command in queue.commands:
                 pipe.execute_command(*command.arguments)
             pipe.eval(SAVE, 1, self._prefix, *_arguments(progress, {}))
             try:
-                async with self._failures():
+                async with self._server(client):
                     answers = await pipe.execute(raise_on_error=False)
+                    if all(isinstance(one, Exception) and code_of(one) in PASSING for one in answers):
+                        raise answers[-1]  # Redis refuses scripts only when they try to write
             except (StoreUnavailable, exceptions.WatchError):
                 await self._find_out(ticket, progress, held)
                 return
         finally:
             queue.open = False
-            await pipe.reset()  # type: ignore[no-untyped-call]  # redis-py
+            with suppress(
+                exceptions.RedisError, OSError
+            ):  # a failed `UNWATCH` must not replace the result of the handler
+                await pipe.reset()  # type: ignore[no-untyped-call]  # redis-py
         if errors := [answer for answer in answers if isinstance(answer, Exception)]:
             results = [
                 (one.message, isinstance(answer, Exception))
@@ -162,8 +163,8 @@ class RedisStore(Store):
         """
         while True:
             try:
-                async with self._failures():
-                    await self._redis.set(ticket, "void", ex=3600)
+                async with self._server() as client:
+                    await client.set(ticket, "void", ex=3600)
                 known = await self.load(progress.finished)
                 break
             except StoreUnavailable:
@@ -172,7 +173,7 @@ class RedisStore(Store):
             union(known[one].finished, offsets) != known[one].finished for one, offsets in progress.finished.items()
         ):
             await self._check(held)
-            raise StoreUnavailable(f"{self._name} did not execute a transaction: its connection broke")
+            raise StoreUnavailable(f"{self._name} did not execute a transaction")
 
     async def lease(self, names: Iterable[str], owner: str, seconds: float, *, force: bool = False) -> dict[str, int]:
         """Take or renew the leases in one script."""
@@ -187,58 +188,64 @@ class RedisStore(Store):
 
     async def report(self, status: WorkerStatus, seconds: float = 10.0) -> None:
         """Write the report to a key that expires, and add the worker's name to a set."""
-        async with self._failures(), self._redis.pipeline() as pipe:
+        async with self._server() as client, client.pipeline() as pipe:
             pipe.sadd(self._key("workers"), status.worker)
             pipe.set(self._key("worker", status.worker), json.dumps(asdict(status)), px=int(seconds * 1000))
             await pipe.execute()
 
     async def workers(self) -> list[WorkerStatus]:
         """Return the reports that have not expired, and remove the names of the other workers from the set."""
-        async with self._failures():
-            names = sorted(await self._redis.smembers(self._key("workers")))
-            texts = await self._redis.mget(self._key("worker", name) for name in names) if names else []
+        async with self._server() as client:
+            names = sorted(await client.smembers(self._key("workers")))
+            texts = await client.mget(self._key("worker", name) for name in names) if names else []
             silent = [name for name, text in zip(names, texts, strict=True) if text is None]
             if silent:
-                await self._redis.srem(self._key("workers"), *silent)
+                await client.srem(self._key("workers"), *silent)
         return [WorkerStatus(**json.loads(text)) for text in texts if text is not None]
 
     def _key(self, *parts: object) -> str:
         return self._prefix + ":".join(map(str, parts))
 
     async def _run(self, script: AsyncScript, *arguments: Any) -> Any:
-        async with self._failures():
-            return await script(keys=[self._prefix], args=arguments)
+        """Run a script. Its declared key never exists, so a cluster refuses it for as long as the slot is divided between nodes."""
+        async with self._server() as client:
+            return await script(keys=[self._prefix], args=arguments, client=client)
 
     async def _check(self, held: Mapping[str, int]) -> None:
         if not held:
             return
-        async with self._failures():
-            holders = await self._redis.mget(self._key("holder", name) for name in held)
+        async with self._server() as client:
+            holders = await client.mget(self._key("holder", name) for name in held)
         for (name, token), holder in zip(held.items(), holders, strict=True):
             if not str(holder).startswith(f"{token} "):
                 raise LeaseLost(f"the lease on {name} is held by another worker")
 
     @asynccontextmanager
-    async def _failures(self) -> AsyncIterator[None]:
-        """Convert errors of the client: `StoreUnavailable` if a retry can help, else `StoreError`."""
+    async def _server(self, client: Redis | None = None) -> AsyncIterator[Redis]:
+        """Yield the client of the primary, and convert its errors: `StoreUnavailable` if a retry can help, else `StoreError`."""
+        client = client or await self._primary.client()
         try:
-            yield
+            yield client
         except exceptions.AuthenticationError as error:
             raise StoreError(f"{self._name} refused the login of the worker: {error}") from error
-        except (
-            exceptions.ConnectionError,
-            exceptions.TimeoutError,
-            OSError,
-        ) as error:
+        except BROKEN as error:
+            await self._primary.doubt(client)
             raise StoreUnavailable(f"{self._name} cannot be used now: {error}") from error
         except exceptions.ResponseError as error:
-            demoted = DEMOTED.search(str(error))
-            if demoted:  # after a failover, only a new connection reaches the new primary
-                with suppress(exceptions.RedisError, OSError):
-                    await self._redis.connection_pool.disconnect(inuse_connections=False)
-            if demoted or isinstance(error, exceptions.OutOfMemoryError) or PASSING.search(str(error)):
-                raise StoreUnavailable(f"{self._name} cannot be used now: {error}") from error
-            raise StoreError(f"{self._name} refused a command: {error}") from error
+            code, slot = code_of(error), self._primary.slot
+            if slot is None and code == "MOVED":
+                raise StoreError(f"{self._name} is a node of a cluster: give redis+cluster://HOST:PORT") from error
+            if slot is not None and is_about_another_slot(error, slot):
+                raise StoreError(
+                    f"in a Redis Cluster, every key of a transaction needs the hash tag {{{self.group}}}, "
+                    f"as in {{{self.group}}}:stock; nothing was written: {error}"
+                ) from error
+            if code in ELSEWHERE:
+                await self._primary.doubt(client)
+            if code in PASSING:
+                raise StoreUnavailable(f"{self._name} cannot be used now ({code}): {error}") from error
+            what = "a permission" if code == "NOPERM" else "a command"
+            raise StoreError(f"{self._name} refused {what}: {error}") from error
 
 
 def _arguments(progress: Progress, held: Mapping[str, int]) -> tuple[str, int]:
