@@ -47,6 +47,13 @@ def test_attempts_and_dead_letters_are_kept_until_their_offset_is_finished(store
     assert run(store.load([ORDERS]))[ORDERS] == Known([range(4, 5)], {3: 2}, {})
 
 
+def test_reopened_offset_keeps_its_dead_letter(store, run):
+    letter = DeadLetter("orders.dead", 1, "WRONGTYPE")
+    run(store.save(Progress({ORDERS: [range(5), range(7, 9)]})))
+    run(store.save(Progress({ORDERS: [range(3)]}, dead={ORDERS: {2: letter}}, reopened={ORDERS: [2, 7]})))
+    assert run(store.load([ORDERS]))[ORDERS] == Known([range(2), range(3, 5), range(8, 9)], {}, {2: letter})
+
+
 def test_forgotten_partition_has_no_state(store, run):
     run(store.save(Progress({ORDERS: [range(5)], OTHER: [range(5)]}, attempts={ORDERS: {7: 1}})))
     run(store.forget(ORDERS))

@@ -23,6 +23,7 @@ progress = st.builds(
         st.sampled_from(PARTITIONS), st.dictionaries(offsets, st.integers(1, 5), max_size=3), max_size=2
     ),
     dead=st.dictionaries(st.sampled_from(PARTITIONS), st.dictionaries(offsets, letters, max_size=2), max_size=2),
+    reopened=st.dictionaries(st.sampled_from(PARTITIONS), st.lists(offsets, max_size=2), max_size=1),
 )
 owner, names = st.sampled_from(OWNERS), st.sets(st.sampled_from(NAMES), min_size=1)
 calls = st.one_of(
@@ -49,6 +50,7 @@ class Oracle:
         for partition in PARTITIONS:
             done = self.finished[partition]
             done.update(offset for one in progress.finished.get(partition, ()) for offset in one)
+            done.difference_update(progress.reopened.get(partition, ()))
             for known, new in ((self.attempts, progress.attempts), (self.dead, progress.dead)):
                 both = known[partition] | new.get(partition, {})
                 known[partition] = {offset: value for offset, value in both.items() if offset not in done}

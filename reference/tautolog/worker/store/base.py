@@ -148,6 +148,7 @@ class Progress:
         dead: the messages that will be written to a dead-letter topic, by offset. After that, the offset is finished.
         notes: the new notes of messages, by offset.
         open: True when a worker begins to run handlers for a partition, False when it has ended them.
+        reopened: offsets that are no longer finished, because Redis has refused a command of their transaction.
 
     """
 
@@ -157,10 +158,11 @@ class Progress:
     dead: dict[Partition, dict[int, DeadLetter]] = Factory(dict)
     notes: dict[Partition, dict[int, Note]] = Factory(dict)
     open: dict[Partition, bool] = Factory(dict)
+    reopened: dict[Partition, list[int]] = Factory(dict)
 
     def partitions(self) -> set[Partition]:
         """The partitions with changes."""
-        return {*self.finished, *self.attempts, *self.dead, *self.notes, *self.open}
+        return {*self.finished, *self.attempts, *self.dead, *self.notes, *self.open, *self.reopened}
 
 
 @define
@@ -181,6 +183,13 @@ class Known:
     def add(self, progress: Progress, partition: Partition) -> None:
         """Add the changes in this partition."""
         self.finished = union(self.finished, progress.finished.get(partition, ()))
+        for offset in progress.reopened.get(partition, ()):
+            self.finished = [
+                part
+                for one in self.finished
+                for part in (range(one.start, min(one.stop, offset)), range(max(one.start, offset + 1), one.stop))
+                if part
+            ]
         attempts = self.attempts | progress.attempts.get(partition, {})
         dead = self.dead | progress.dead.get(partition, {})
         self.attempts = {offset: count for offset, count in attempts.items() if not self.is_finished(offset)}

@@ -256,6 +256,7 @@ def _arguments(progress: Progress, held: Mapping[str, int]) -> tuple[str, int]:
             "attempts": progress.attempts.get(partition, {}),
             "dead": {offset: letter.stored() for offset, letter in progress.dead.get(partition, {}).items()},
             "notes": progress.notes.get(partition, {}),
+            "reopened": progress.reopened.get(partition, []),
             **({"open": str(int(progress.open[partition]))} if partition in progress.open else {}),
         }
         for partition in progress.partitions()

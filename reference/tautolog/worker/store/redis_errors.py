@@ -20,6 +20,7 @@ _CLASSES: dict[type[Exception], str] = {  # subclasses come first
     exceptions.MovedError: "MOVED",
     exceptions.AskError: "ASK",
     exceptions.TryAgainError: "TRYAGAIN",
+    exceptions.MasterDownError: "MASTERDOWN",
     exceptions.ClusterDownError: "CLUSTERDOWN",
     exceptions.ClusterCrossSlotError: "CROSSSLOT",
     exceptions.ReadOnlyError: "READONLY",

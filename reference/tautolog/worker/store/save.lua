@@ -23,6 +23,16 @@ local function union(known, more)
   return joined
 end
 
+-- A list of [start, stop) without one offset.
+local function without(finished, offset)
+  local left = {}
+  for _, offsets in ipairs(finished) do
+    if offsets[1] < offset then left[#left + 1] = {offsets[1], math.min(offsets[2], offset)} end
+    if offset + 1 < offsets[2] then left[#left + 1] = {math.max(offsets[1], offset + 1), offsets[2]} end
+  end
+  return left
+end
+
 -- What is known by offset, with what is new, without the offsets that are finished.
 local function unfinished(known, more, finished)
   known = cjson.decode(known or '{}')
@@ -42,6 +52,7 @@ for partition, new in pairs(progress.partitions) do
   local key = group .. 'partition:' .. partition
   local known = redis.call('HMGET', key, 'finished', 'attempts', 'dead', 'notes')
   local finished = union(cjson.decode(known[1] or '[]'), new.finished)
+  for _, offset in ipairs(new.reopened) do finished = without(finished, offset) end
   local texts = {} -- cjson would round large offsets
   for _, offsets in ipairs(finished) do texts[#texts + 1] = string.format('[%.0f,%.0f]', offsets[1], offsets[2]) end
   redis.call('HSET', key, 'finished', '[' .. table.concat(texts, ',') .. ']',
