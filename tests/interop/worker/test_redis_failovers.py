@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from contextlib import closing, suppress
 
 import pytest
@@ -240,6 +241,35 @@ def test_passing_error_is_waited_out(setups, kind, code, script):
     finally:
         heal()
     assert sold(server) == [0]
+
+
+@pytest.mark.parametrize("kind", ["redis", "valkey"])
+def test_long_script_and_failed_snapshot_are_waited_out(kind, tmp_path):
+    async def refused(store, code):
+        try:
+            await store.save(Progress(ids=["a"]))
+        except StoreUnavailable as error:
+            return f"({code})" in str(error)
+        return False
+
+    async def scenario(server):
+        async with open_store(server.url, "shop") as store:
+            with socket.create_connection(("127.0.0.1", server.port)) as busy, server.client() as other:
+                other.ping()  # a busy server refuses parts of the handshake
+                busy.sendall(b'EVAL "while true do end" 0\r\n')
+                await until(lambda: refused(store, "BUSY"))
+                other.script_kill()
+            await until(lambda: passes(store.save(Progress(ids=["a"]))))
+            (tmp_path / "primary" / "dump.rdb").mkdir()
+            server.ask("CONFIG", "SET", "save", "3600 1")
+            server.ask("BGSAVE")
+            await until(lambda: refused(store, "MISCONF"))
+            server.ask("CONFIG", "SET", "save", "")
+            await sell(store, 0)
+
+    with redis_setups.running(kind, tmp_path, "--lua-time-limit", "1") as setup:
+        asyncio.run(scenario(setup.primary))
+        assert sold(setup.primary) == [0]
 
 
 def test_arguments_of_a_handler_do_not_make_an_error_passing(setups):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -113,6 +114,15 @@ async def compare(store, steps):
 numbers = iter(range(10**9))
 
 
+@pytest.mark.parametrize(
+    "stores",
+    [
+        *("memory", "sqlite", "redis"),
+        *(pytest.param(kind, marks=pytest.mark.nightly) for kind in ("redis-sentinel", "redis-cluster", "valkey")),
+        *(pytest.param(kind, marks=pytest.mark.nightly) for kind in ("valkey-sentinel", "valkey-cluster")),
+    ],
+    indirect=True,
+)
 @settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(steps=st.lists(calls, max_size=12))
 def test_store_equals_the_model(stores, steps):

@@ -62,16 +62,16 @@ class PartlyRefused(Reject):
         return message in self._executed if self._traceable else bool(self._executed)
 
 
-class Revocable:
+class Revocable(ABC):
     """A `Message.transaction` that the worker can take back from a handler, even from a thread that it cannot stop."""
 
     def for_message(self, index: int) -> object:  # noqa: ARG002  # for subclasses
         """The transaction for this message of the run."""
         return self
 
+    @abstractmethod
     def seal(self) -> None:
         """Refuse all further writes, because the handler has returned."""
-        raise NotImplementedError
 
     def revoke(self) -> None:
         """Refuse all further writes, because nothing will be committed."""
