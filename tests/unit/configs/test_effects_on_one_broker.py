@@ -186,3 +186,20 @@ def test_seconds_of_throttling_after_a_burst(settings):
         world.ask(ProduceRequest(None, -1, 1000, [TopicProduceData("t", partition_data=[data])]), 9).throttle_time_ms
         // 1000
     )
+
+
+@shows(("segment.bytes", 1 << 20, 1, 2), of="topic")
+def test_segments_of_two_large_batches(settings, own):
+    world = with_topic(settings, own)
+    assert not any(produce(world, bytes(600_000)) for _ in range(2))
+    return len(files(world, ".log"))
+
+
+@shows(("delete.retention.ms", 1000, True, False), of="topic")
+def test_tombstone_outlives_a_minute(settings, own):
+    world = with_topic(settings, own | {"cleanup.policy": "compact", "internal.segment.bytes": "100"})
+    assert (produce(world, None, b"gone"), produce(world, key=b"kept")) == (0, 0)
+    wait(world, 16, 16)
+    assert not any(produce(world, key=b"kept") for _ in range(3))  # the next round needs new records
+    wait(world, 16, 16)
+    return any(record.value is None for record in log_of(world).records(0))

@@ -8,6 +8,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from cryptography.hazmat.primitives import serialization
 
 from support.config_effects import shows
 from support.permissions import GuardedBroker, peer_of
@@ -30,6 +31,12 @@ OAUTH = "sasl.oauthbearer"
 @pytest.fixture(scope="module", autouse=True)
 def _issuer(tmp_path_factory):
     FILES.issuer = Issuer(tmp_path_factory.mktemp("issuer"))
+    pem = Path(FILES.issuer["broker"]).read_text()
+    key = serialization.load_pem_private_key(pem.encode(), None).private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.BestAvailableEncryption(b"word")
+    )
+    Path(FILES.issuer["key"]).write_bytes(key)
+    Path(FILES.issuer["chain"]).write_text(pem[pem.index("-----BEGIN CERTIFICATE") :])
 
 
 def policy_of(listener, settings, *, without=(), nodes=None):
@@ -76,8 +83,6 @@ def test_client_with_a_certificate(settings):
 
 @shows(("ssl.key.location", "<broker>", None, "TLSv1.3"))
 def test_keystore_without_a_key(settings):
-    pem = Path(FILES.issuer["broker"]).read_text()
-    Path(FILES.issuer["chain"]).write_text(pem[pem.index("-----BEGIN CERTIFICATE") :])
     return connect(settings | {"ssl.keystore.location": "<chain>"})
 
 
@@ -202,3 +207,20 @@ def test_source_of_the_keys(settings):
     return user_of(
         {name: text.replace("<keys>", FILES.issuer["keys"]) for name, text in settings.items()}, {tokens.URL}
     )
+
+
+KEYSTORE = {"ssl.keystore.key": "[key]", "ssl.keystore.certificate.chain": "[chain]", "ssl.key.password": "word"}
+
+
+def of_the_keystore(name):
+    @shows((name, KEYSTORE[name], None, "TLSv1.3"))
+    def version(settings):
+        others = {other: text for other, text in KEYSTORE.items() if other != name}
+        return connect(others | settings, without={"ssl.keystore.location"})
+
+    return version
+
+
+test_key_in_a_config = of_the_keystore("ssl.keystore.key")
+test_certificate_in_a_config = of_the_keystore("ssl.keystore.certificate.chain")
+test_password_of_a_key = of_the_keystore("ssl.key.password")

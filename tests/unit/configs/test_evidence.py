@@ -20,7 +20,6 @@ TESTS = Path(__file__).parents[2]
 
 OF_THE_LOG = {
     "cleanup.policy": "unit/log/test_log_retention.py::test_cleanup_policy_must_contain_delete",
-    "delete.retention.ms": "unit/log/test_log_limits.py::test_tombstones_can_be_kept_for_ever",
     "flush.messages": "unit/partition/test_flushes.py::test_every_third_record_is_synced",
     "flush.ms": "unit/partition/test_flushes.py::test_record_is_synced_after_flush_ms",
     "max.compaction.lag.ms": "unit/log/test_log_compaction.py::test_start_after_the_maximum_lag",
@@ -30,7 +29,6 @@ OF_THE_LOG = {
     "compression.type": "unit/api/test_produce.py::test_topic_decides_about_the_compression",
     "retention.bytes": "unit/log/test_log_retention.py::test_keeps_at_least_the_limit",
     "retention.ms": "unit/partition/test_replicas.py::test_retention_deletes_old_segments",
-    "segment.bytes": "unit/partition/test_replicas.py::test_retention_deletes_old_segments",
     "segment.index.bytes": "unit/log/test_log_appends.py::test_if_the_index_is_full",
     "segment.jitter.ms": "unit/log/test_log_limits.py::test_jitter_rolls_segments_earlier",
     "segment.ms": "unit/log/test_log_appends.py::test_by_the_timestamps_of_the_records",
@@ -79,10 +77,6 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
             "socket.request.max.bytes",
         ),
         "interop/logins/test_listener_configs.py::test_limits_of_frames_and_logins",
-    ),
-    **dict.fromkeys(
-        ("ssl.key.password", "ssl.keystore.key", "ssl.keystore.certificate.chain"),
-        "unit/logins/test_mechanisms.py::test_key_can_be_encrypted_and_in_the_config",
     ),
     "ssl.keystore.location": "interop/logins/test_connections.py::test_certificate_is_renewed_without_a_restart",
     **dict.fromkeys(
