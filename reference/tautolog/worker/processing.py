@@ -190,11 +190,14 @@ class Processor:
         # A redriven copy would repeat the commands that were executed.
         changed = [one for one, index in failed.items() if refusal.has_executed(index)]
         keys = [key_of_copy(partition, one, one.id) for one in changed]
-        await self._store.save(Progress(committed.progress.finished, [*committed.claim.keys, *keys]), partition.held)
+        letter = DeadLetter(partition.subscription.dead_letter, attempt, reason(Reject(str(refusal))))
+        progress = Progress(committed.progress.finished, [*committed.claim.keys, *keys])
+        progress.dead[partition.log] = {message.offset: letter for message in failed}
+        progress.reopened[partition.log] = [message.offset for message in failed]  # a crash must not lose the letters
+        await self._store.save(progress, partition.held)
         partition.finish_messages([message.offset for message in messages if message not in failed])
         self._counters.finished += len(ran) - len(failed)
         job.together = False
-        letter = DeadLetter(partition.subscription.dead_letter, attempt, reason(Reject(str(refusal))))
         left = []
         for message in failed:
             log.error("%s is a dead letter after run %d: %s", names([message]), attempt, letter.reason)
