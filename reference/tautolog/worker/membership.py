@@ -69,6 +69,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         counters: Counters,
         history: History | None,
         stopping: asyncio.Event,
+        unbatched: set[str],
     ) -> None:
         self.joined = asyncio.Event()
         self._worker = worker
@@ -83,7 +84,9 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         retrying = self._retrying = RetryingStore(store)
         owner = f"{self._name}-{uuid.uuid4().hex[:8]}"  # a restarted worker is another owner of leases
         self._leases = Leases(retrying, owner) if worker.guarantee in {"lease", "inbox"} else None
-        self._transactions = Transactions(worker, retrying, self._fail) if worker.guarantee == "transactional" else None
+        self._transactions = (
+            Transactions(worker, retrying, self._fail, unbatched) if worker.guarantee == "transactional" else None
+        )
         self._opener = Opener(
             worker, self._cluster, self._admin, self._consumer, retrying, self._leases, self._transactions
         )

@@ -43,7 +43,7 @@ async def run(worker: Worker, stopping: asyncio.Event, ready: Callable[[str], No
     """Process messages until `stopping` is set. `ready` gets one line when the group has assigned partitions to this worker."""
     check(worker)
     settings.warn(worker)
-    counters = Counters()
+    counters, unbatched = Counters(), set[str]()
     async with contextlib.AsyncExitStack() as resources:
         store = await open_worker_store(worker)
         resources.push_async_callback(store.close)
@@ -56,7 +56,7 @@ async def run(worker: Worker, stopping: asyncio.Event, ready: Callable[[str], No
         resources.enter_context(stopped_by_signals(stopping))
         await connect(lambda: prepare_topics(worker), f"Kafka at {worker.bootstrap} is not available", stopping)
         while not stopping.is_set():
-            membership = Membership(worker, store, threads, counters, history, stopping)
+            membership = Membership(worker, store, threads, counters, history, stopping, unbatched)
             announcing = asyncio.create_task(announce(worker, membership, ready))
             try:
                 await membership.run()

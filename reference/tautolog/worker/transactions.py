@@ -1,7 +1,7 @@
 """The guarantee "transactional": the records that handlers send are committed in one transaction with the offset of their messages.
 
 If Kafka refuses a record, for example because it is too large, its message becomes a dead letter. A batch is split first.
-A dead letter that Kafka refuses gets a smaller form.
+A dead letter that Kafka refuses gets a smaller form. If only several records together are too large, they are sent one by one.
 
 Each partition has its own transactional producer, because its id fences earlier owners: when a worker opens the partition, Kafka
 aborts the open transaction of the worker before it, and refuses its later ones. After that, the committed offset cannot change.
@@ -14,10 +14,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from aiokafka import AIOKafkaProducer, TopicPartition
-from aiokafka.errors import KafkaError, UnknownError, UnknownTopicOrPartitionError
+from aiokafka.errors import KafkaError, MessageSizeTooLargeError, UnknownError, UnknownTopicOrPartitionError
 from aiokafka.structs import OffsetAndMetadata
 
 from tautolog.worker import kafka
@@ -28,6 +29,8 @@ from tautolog.worker.store import DeadLetter, Progress
 from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.worker import Worker
 
+log = logging.getLogger("tautolog.worker")
+
 TRANSACTION_SECONDS = 60.0
 """Kafka aborts a transaction after this time."""
 FAILED = (KafkaError, TimeoutError, AssertionError)
@@ -35,9 +38,15 @@ FAILED = (KafkaError, TimeoutError, AssertionError)
 
 
 class Transactions:
-    """The transactions of one worker. `failed` is called with a partition and the reason if its transaction cannot be committed."""
+    """The transactions of one worker. `failed` is called with a partition and the reason if its transaction cannot be committed.
 
-    def __init__(self, worker: Worker, store: RetryingStore, failed: Callable[[Assigned, str], None]) -> None:
+    `unbatched` has the topics that refuse the producer's batches. The caller keeps it, because a refusal ends the membership.
+    """
+
+    def __init__(
+        self, worker: Worker, store: RetryingStore, failed: Callable[[Assigned, str], None], unbatched: set[str]
+    ) -> None:
+        self._unbatched = unbatched
         self._worker = worker
         self._store = store
         self._failed = failed
@@ -73,11 +82,15 @@ class Transactions:
     async def _commit(self, partition: Assigned, offset: int) -> bool:
         producer = self._producers[partition.place]
         records = partition.take_records(offset)
+        sent: list[asyncio.Future[object]] = []
         try:
             async with asyncio.timeout(TRANSACTION_SECONDS):
                 await _check_destinations(producer, records)
                 await producer.begin_transaction()
-                sent = [await producer.send(one.topic, **one.fields) for _, one in records]
+                for _, one in records:
+                    sent.append(await producer.send(one.topic, **one.fields))
+                    if one.topic in self._unbatched:
+                        await sent[-1]
                 await asyncio.gather(*sent)  # aiokafka commits the transaction even if a record was refused
                 committed = {partition.place: OffsetAndMetadata(offset, partition.mark)}
                 await producer.send_offsets_to_transaction(committed, self._worker.group)
@@ -86,14 +99,27 @@ class Transactions:
             if may_be_refusal(error):
                 with contextlib.suppress(*FAILED):  # then the next transaction finds the record
                     async with asyncio.timeout(TRANSACTION_SECONDS):
-                        await self._give_up_refused(partition, records)
+                        if not await self._give_up_refused(partition, records):
+                            self._stop_batching(records, sent)
             self._failed(partition, f"the transaction of {partition} failed: {str(error) or type(error).__name__}")
             return False
         partition.committed = offset
         return True
 
-    async def _give_up_refused(self, partition: Assigned, records: Sequence[tuple[int, Record]]) -> None:
-        """Find the records that Kafka refuses, and store what the next owner does with their messages.
+    def _stop_batching(self, records: Sequence[tuple[int, Record]], sent: Sequence[asyncio.Future[object]]) -> None:
+        """Note the topics that have refused a batch as too large, although they accept each of its records."""
+        for (_, record), answer in zip(records, sent, strict=False):
+            error = answer.exception() if answer.done() and not answer.cancelled() else None
+            if isinstance(error, MessageSizeTooLargeError) and record.topic not in self._unbatched:
+                self._unbatched.add(record.topic)
+                log.warning(
+                    "topic %s refuses batches as too large, so its records are sent one by one: "
+                    "set max_batch_size below its max.message.bytes",
+                    record.topic,
+                )
+
+    async def _give_up_refused(self, partition: Assigned, records: Sequence[tuple[int, Record]]) -> bool:
+        """Find the records that Kafka refuses, and store what the next owner does with their messages. Return whether there is one.
 
         The records are sent one by one, because Kafka refuses a batch as a whole. The next owner aborts their transaction.
         """
@@ -114,6 +140,7 @@ class Transactions:
                     decided.add(offset)
                     await self._store.save(_after_refusal(partition, offset, record, error), partition.held)
                 break
+        return bool(decided)
 
     async def _begin_anew(self, place: TopicPartition) -> AIOKafkaProducer:
         await kafka.close(self._producers.pop(place).stop)

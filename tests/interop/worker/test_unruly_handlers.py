@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
+import logging
+import re
 import sqlite3
 import sys
+import threading
 
 import pytest
 import redis
+from aiokafka.admin import NewTopic
 
+from support.served import TIMEOUT_S
 from support.workers import Environment, running, until
-from tautolog.worker import Reject, Retry, UsageError, Worker
+from tautolog.worker import Reject, Retry, UsageError, Worker, kafka
+from tautolog.worker import running as worker_running
 from tautolog.worker.store import Partition, Progress, StoreError, WorkerStatus, open_store
 
 DONE = Progress({Partition("t1", 0): [range(1)]})
@@ -50,6 +57,131 @@ def test_missing_id_and_id_of_another_topic_skip_nothing(broker):
     seen, copied = [], [("tautolog.id", b"7"), ("tautolog.id.topic", b"other")]
     play(broker, [(b"k", b"same", copied)] * 3, seen.append, id=lambda _: None)
     assert len(seen) == 3
+
+
+def test_two_topics_may_have_the_same_id(broker):
+    orders, refunds, seen = Environment(broker.bootstrap), Environment(broker.bootstrap), []
+    refunds.group = orders.group
+    worker = orders.worker()
+
+    async def committed():
+        return await orders.committed() == await refunds.committed() == {0: 2}
+
+    async def scenario():
+        for env in (orders, refunds):
+            await env.create()
+            await env.send((None, b"1"), (None, b"1"))
+            worker.on(env.topic, id=lambda message: message.value)(lambda message: seen.append(message.topic))
+        async with running(worker):
+            await until(committed)
+
+    asyncio.run(scenario())
+    assert sorted(seen) == [orders.topic, refunds.topic]
+
+
+async def create_small(bootstrap, topic):
+    async with kafka.Admin(bootstrap, {}) as admin:
+        await admin.create_topics([NewTopic(topic, 1, 1, topic_configs={"max.message.bytes": "2000"})])
+
+
+@pytest.mark.parametrize("guarantee", ["at-least-once", "transactional"])
+def test_too_large_dead_letter_gets_a_smaller_form(broker, monkeypatch, guarantee):
+    monkeypatch.setattr(worker_running, "REJOIN_SECONDS", 0)
+    topic, large = f"small-{guarantee}", b"x" * 5000
+    asyncio.run(create_small(broker.bootstrap, topic))
+
+    def reject(_):
+        raise Reject("no")
+
+    messages = [(b"a", large), (b"b", b"1", [("trace", large)]), (b"c", b"1")]
+    play(broker, messages, reject, settings={"guarantee": guarantee}, dead_letter=topic)
+    letters = asyncio.run(Environment(broker.bootstrap).read(topic, 3, isolation_level="read_committed"))
+    letters.sort(key=lambda letter: dict(letter.headers)["__dlq.errors.offset"])
+    first, second, third = (dict(letter.headers) for letter in letters)
+    assert (letters[0].key, first["tautolog.omitted"], first["tautolog.original"][-4:]) == (b"a", b"value", b":0:0")
+    assert (second["tautolog.omitted"], second["tautolog.original"][-4:]) == (b"key,value,headers", b":0:1")
+    assert (letters[2].key, letters[2].value, third.get("tautolog.omitted")) == (b"c", b"1", None)
+
+
+def test_transaction_succeeds_if_only_its_records_together_are_too_large(broker, monkeypatch):
+    monkeypatch.setattr(worker_running, "REJOIN_SECONDS", 0)
+    asyncio.run(create_small(broker.bootstrap, "small-invoices"))
+    values = [b"%d" % number * 1000 for number in range(8)]
+
+    async def invoice(order):
+        for value in values:
+            order.transaction.send("small-invoices", value)
+
+    play(broker, [(b"k", b"1")], invoice, settings={"guarantee": "transactional"})
+    records = asyncio.run(Environment(broker.bootstrap).read("small-invoices", 8, isolation_level="read_committed"))
+    assert [record.value for record in records] == values
+
+
+def test_thread_that_outlives_a_rebalance_cannot_write(broker, tmp_path):
+    env, path = Environment(broker.bootstrap), tmp_path / "shop.db"
+    runs, errors, wake = [], [], threading.Event()
+
+    def book(payment):
+        runs.append(payment.offset)
+        if len(runs) == 1:
+            wake.wait(TIMEOUT_S)
+        try:
+            payment.transaction.execute("INSERT INTO booked VALUES (?)", (payment.json(),))
+        except StoreError as error:
+            errors.append(str(error))
+
+    async def scenario():
+        first, second = (env.worker(guarantee="inbox", store=f"sqlite:///{path}", stop_seconds=0.5) for _ in range(2))
+        for worker in (first, second):
+            worker.on(env.topic)(book)
+        await env.create()
+        await env.send((b"k", b"100"))
+        async with running(first):
+            await until(lambda: runs)
+            async with running(second):
+                await until(lambda: database.execute("SELECT * FROM booked").fetchall())
+                wake.set()
+                await until(lambda: errors)
+
+    with contextlib.closing(sqlite3.connect(path, isolation_level=None)) as database:
+        database.execute("CREATE TABLE booked (amount)")
+        asyncio.run(scenario())
+        assert database.execute("SELECT * FROM booked").fetchall() == [(100,)]
+    assert "revoked" in errors[0]
+
+
+def test_worker_is_healthy_while_a_handler_holds_the_database(broker, tmp_path, caplog):
+    caplog.set_level(logging.INFO, "tautolog.worker")
+    env, begun, release = Environment(broker.bootstrap), [], asyncio.Event()
+
+    async def book(payment):
+        begun.append(payment.offset)
+        await release.wait()
+
+    async def get(path):
+        port = re.search(r"metrics at http://127.0.0.1:(\d+)", caplog.text)[1]
+        reader, writer = await asyncio.open_connection("127.0.0.1", int(port))
+        with contextlib.closing(writer):
+            writer.write(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+            return (await reader.read()).decode()
+
+    async def reports_the_lag():
+        return re.search(r"^tautolog_worker_lag\S* 3.0$", await get("/metrics"), re.MULTILINE)
+
+    async def scenario():
+        worker = env.worker(guarantee="inbox", store=f"sqlite:///{tmp_path}/shop.db", metrics="127.0.0.1:0")
+        worker.on(env.topic)(book)
+        await env.create()
+        await env.send((b"a", b""))
+        async with running(worker):
+            await until(lambda: begun)
+            await env.send((b"b", b""), (b"c", b""))
+            await until(reports_the_lag)  # this report was written and read during the transaction
+            health = await get("/health")
+            release.set()
+        return health
+
+    assert asyncio.run(scenario()).split()[1] == "200"
 
 
 def test_copies_of_a_redriven_message_run_once_with_transactions(broker):

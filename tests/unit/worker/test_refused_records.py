@@ -59,7 +59,7 @@ def fail_to_commit(monkeypatch, record, *errors):
 
     async def scenario():
         worker = SimpleNamespace(group="g", bootstrap="", kafka={})
-        transactions = Transactions(worker, SimpleNamespace(save=save), lambda _, reason: failed.append(reason))
+        transactions = Transactions(worker, SimpleNamespace(save=save), lambda _, reason: failed.append(reason), set())
         await transactions.open([PLACE])
         partition = Assigned(PLACE, "orders:0", SimpleNamespace(dead_letter="dead"), 0, Known(), {})
         partition.records[0] = [record]
