@@ -18,6 +18,8 @@ from tautolog.core.ports import Instant
 from tautolog.core.services import Services
 
 UNLIMITED: Final = 2**31 - 1
+RESERVED: Final = 4
+"""One of so many descriptors is reserved. The listeners have equal parts of these."""
 
 
 class ClientLimits:
@@ -32,12 +34,18 @@ class ClientLimits:
         self._admitted: dict[int, tuple[str, str]] = {}
         self._counts: Counter[str] = Counter()
         """The open connections by address, and by the prefix of the configs of their listener."""
+        self._close_idle: dict[str, Callable[[], Peer]] = {}
+
+    def add_listener(self, name: str, close_idle: Callable[[], Peer]) -> None:
+        """Reserve descriptors for a listener. Others may borrow them: `close_idle` ends a connection when one is needed back."""
+        self._close_idle[_prefix(name)] = close_idle
 
     def admit(self, now: Instant, peer: Peer) -> str | None:
         """Count a new connection. If it exceeds a limit, return the name of this limit instead."""
         self._broker.now = now
         config, quotas = self._broker.config, self._broker.quotas
-        address, prefix = normal_address(peer.host), f"listener.name.{peer.listener.lower()}."
+        address, prefix = normal_address(peer.host), _prefix(peer.listener)
+        reserved = self._descriptors // (RESERVED * max(len(self._close_idle), 1))
         overrides = definitions.counts_by_address(config.get_str("max.connections.per.ip.overrides"))
         for name, count, most in (
             (
@@ -47,7 +55,7 @@ class ClientLimits:
             ),
             (f"{prefix}max.connections", self._counts[prefix], self._of_listener(f"{prefix}max.connections")),
             ("max.connections", len(self._admitted), config.get_int("max.connections")),
-            ("file descriptors", len(self._admitted), self._descriptors),
+            ("file descriptors", len(self._admitted) if self._counts[prefix] >= reserved else 0, self._descriptors),
         ):
             if count >= most:
                 return name
@@ -62,6 +70,8 @@ class ClientLimits:
         ):
             if rate < UNLIMITED and not quotas.count_connection(source, rate):
                 return name
+        if len(self._admitted) >= self._descriptors:
+            self.release(self._close_idle[max(self._close_idle, key=self._counts.__getitem__)]())
         self._admitted[peer.connection] = address, prefix
         self._counts.update((address, prefix))
         return None
@@ -89,3 +99,7 @@ class ClientLimits:
     def count_time(self, peer: Peer, client_id: str | None, began: float) -> None:
         """Count the time since `began` for a client."""
         self._broker.quotas.count_time(peer, client_id, 1000 * (self.clock() - began))
+
+
+def _prefix(listener: str) -> str:
+    return f"listener.name.{listener.lower()}."

@@ -20,13 +20,15 @@ from collections.abc import Iterable, Iterator
 from enum import Enum
 from typing import TYPE_CHECKING, Final, cast
 
-from tautolog.core.errors import ProtocolError
+from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.api_versions import ApiVersionsRequest
+from tautolog.core.messages.envelope import EnvelopeResponse
 from tautolog.core.messages.fetch import FetchRequest
 from tautolog.core.node import Peer, Request
 from tautolog.core.ports import Instant
 from tautolog.net.answers import Answers, OpenRequest, Throttled, UnknownVersion
+from tautolog.net.envelopes import ENVELOPE
 from tautolog.net.meter import Sample
 from tautolog.net.receiving import ReceiveBuffer
 from tautolog.wire.codec import API_VERSIONS, decode_request
@@ -150,9 +152,16 @@ class Connection(asyncio.BufferedProtocol):
         """End the connection because of a protocol error, and log the reason. Answers to earlier requests are still sent."""
         if self._state is not State.CLOSED:
             if reason:
-                self._listener.say("warning", f"{self.name}: {reason}; the connection is closed")
+                self._listener.warn(f"{self.name}: {reason}; the connection is closed")
             self._send()
             self.close()
+
+    def refuse_forwarded(self, reason: str) -> None:
+        """End the open envelope with an error. After a closed connection, the other node would send it again and again."""
+        if reason:
+            self._listener.warn(f"{self.name}: {reason}; the forwarded request is refused")
+        if self._answers.open and self._answers.open[-1].key == ENVELOPE:
+            self._answers.open[-1].answer(EnvelopeResponse(None, ErrorCode.UNKNOWN_SERVER_ERROR))
 
     def mute(self, milliseconds: int) -> None:
         """Serve no more requests for this time, or until an earlier `mute` ends, if that is later."""
@@ -209,6 +218,11 @@ class Connection(asyncio.BufferedProtocol):
         """The peer's address, for log lines."""
         host, port = (self._transport.get_extra_info("peername") or ("unknown", 0))[:2]
         return f"{host}:{port}"
+
+    @property
+    def closed(self) -> bool:
+        """Whether the connection has ended or is closing."""
+        return self._state is State.CLOSED
 
     @property
     def unsent(self) -> int:

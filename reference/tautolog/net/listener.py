@@ -11,6 +11,7 @@ import contextlib
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from functools import partial
+from itertools import islice
 from typing import Final, NamedTuple
 
 from tautolog.core.node import CONTROLLERS, Peer
@@ -29,6 +30,8 @@ SWEEP_MS: Final = 2000
 """The interval between two checks of all connections."""
 SWEPT_AT_ONCE: Final = 500
 """So many connections are checked in one callback, because all of them may have to be closed."""
+WARNINGS: Final = 100, 60_000
+"""So many warnings about peers are logged in this time, because each peer could otherwise fill the disk."""
 POLL_MS: Final = 250
 """The interval at which a stop checks whether the last answers are sent."""
 
@@ -73,6 +76,9 @@ class Listener:
         self._server: asyncio.AbstractServer | None = None
         self._next_sweep: asyncio.TimerHandle | None = None
         self._none_left = asyncio.Event()
+        self._warnings = self._warn_again_ms = 0
+        if self.client_limits is not None:
+            self.client_limits.add_listener(name, self._close_idle)
 
     async def start(self, accept: Accept, connection: Callable[[Listener], Connection]) -> None:
         """Start to accept connections."""
@@ -110,10 +116,10 @@ class Listener:
             connection.abort()
 
     def disconnect(self, peer: Peer, reason: str) -> None:
-        """End the connection of a peer that broke the protocol."""
+        """End the connection of a peer that broke the protocol. If another node has forwarded its request, end only this request."""
         connection = self._connections.get(peer.connection)
         if connection is not None:
-            connection.refuse(reason)
+            (connection.refuse if peer.forwarder is None else connection.refuse_forwarded)(reason)
 
     def mute(self, peer: Peer, milliseconds: int) -> None:
         """Serve no more requests of a peer for some time."""
@@ -121,7 +127,29 @@ class Listener:
         if connection is not None:
             connection.mute(milliseconds)
 
+    def _close_idle(self) -> Peer:
+        """End the most idle of the oldest connections, because another listener needs its file descriptor."""
+        oldest = islice(self._connections.values(), SWEPT_AT_ONCE)
+        connection = min(oldest, key=lambda one: (one.closed, one.last_ms))
+        self.warn(f"{connection.name}: another listener needs its file descriptor; the connection is closed")
+        connection.abort()
+        return connection.peer
+
     # called by connections
+
+    def warn(self, text: str) -> None:
+        """Log a warning about a peer, unless there are too many."""
+        most, interval_ms = WARNINGS
+        now_ms = self.now().monotonic_ms
+        if now_ms >= self._warn_again_ms:
+            if self._warnings > most:
+                text += f" ({self._warnings - most} earlier warnings were not logged)"
+            self._warnings, self._warn_again_ms = 0, now_ms + interval_ms
+        self._warnings += 1
+        if self._warnings == most:
+            text += f" (listener {self.name} logs no more warnings for {(self._warn_again_ms - now_ms) // 1000} s)"
+        if self._warnings <= most:
+            self.say("warning", text)
 
     def connected(self, connection: Connection) -> None:
         """Add a connection, or close it if there are too many."""
@@ -187,5 +215,5 @@ class Listener:
             connection.sweep(now_ms, self._limits.connections_max_idle_ms)
             if no_fetches and connection.blocked_ms is not None and now_ms - connection.blocked_ms > LINGER_MS:
                 text = "does not read its answers, and too many are waiting; the connection is closed"
-                self.say("warning", f"{connection.name}: {text}")
+                self.warn(f"{connection.name}: {text}")
                 connection.abort()

@@ -139,6 +139,17 @@ def test_listeners_share_all_file_descriptors_for_connections(serve, on_a):
     assert 'listener=B limit="file descriptors"' in served.log_text()
 
 
+def test_listener_gets_its_reserve_back_from_a_full_one(serve):
+    served = serve_with_128_descriptors(serve, "AB")
+    ports = ports_in(served.log_text())
+    with ExitStack() as stack:
+        for name in "A" * 46 + "B" * 5:
+            assert stack.enter_context(LoginClient(ports[name])).is_served()
+        for name in "AB":
+            assert not stack.enter_context(LoginClient(ports[name])).is_served()
+    assert served.log_text().count("another listener needs its file descriptor") == 5
+
+
 def test_clients_of_many_listeners_leave_the_logs_their_file_descriptors(serve):
     served = serve_with_128_descriptors(serve, "ABCDEFGHI")
     with ExitStack() as stack:

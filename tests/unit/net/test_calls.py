@@ -164,6 +164,37 @@ def test_invalid_envelope_closes_the_connection(run):
     run(scenario())
 
 
+def test_refused_forwarded_request_gets_an_error_and_keeps_the_connection(run):
+    async def scenario():
+        async with SmallServer(listeners={CONTROLLERS: Limits()}) as server:
+            caller, client = Caller(server.addresses[CONTROLLERS]), Peer(7, "/10.1.2.3")
+            refused = caller.call(HeartbeatRequest(group_id="refused"), client=client)
+            assert (await caller.outcome(caller.heartbeat(3, client=client))).message.error_code == 3
+            assert caller.outcomes[refused].message is ErrorCode.UNKNOWN_SERVER_ERROR
+            assert server.node.gone == []
+            caller.calls.close()
+
+    run(scenario())
+
+
+def test_warnings_about_peers_have_a_limit(run, monkeypatch):
+    monkeypatch.setattr("tautolog.net.listener.WARNINGS", (3, 60_000))
+
+    async def scenario():
+        async with SmallServer() as server:
+            caller = Caller(server.addresses["PLAINTEXT"])
+            for _ in range(6):
+                await caller.outcome(caller.call(HeartbeatRequest(group_id="refused")))
+            assert ["logs no more warnings" in text for _, text in server.said] == [False, False, True]
+            ((listener, _),) = server.server._listeners.values()
+            listener._warn_again_ms = 0
+            await caller.outcome(caller.call(HeartbeatRequest(group_id="refused")))
+            assert server.said[-1][1].endswith("(3 earlier warnings were not logged)")
+            caller.calls.close()
+
+    run(scenario())
+
+
 def test_call_that_cannot_be_sent_fails_alone(run):
     async def scenario():
         async with SmallServer(listeners={CONTROLLERS: Limits()}) as server:

@@ -32,20 +32,25 @@ _NEW_EPOCHS: Final = 2
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> WriteTxnMarkersResponse | None:  # noqa: ARG001  # every handler is called alike
-    """Answer when all markers are committed."""
+    """Answer when all markers are committed. A marker that the request repeats is written once."""
     body = cast("WriteTxnMarkersRequest", request.body)
     response = WriteTxnMarkersResponse()
     written: list[tuple[Partition, WritableTxnMarkerPartitionResult]] = []
+    known: dict[tuple[object, ...], WritableTxnMarkerPartitionResult] = {}
     for marker in body.markers:
         topics = []
+        producer = marker.producer_id, marker.producer_epoch, marker.coordinator_epoch, marker.transaction_result
         for topic in marker.topics:
             results = []
             for index in topic.partition_indexes:
-                partition = broker.replicas.get(topic.name, index)
-                result = WritableTxnMarkerPartitionResult(index, _write(broker, partition, marker))
+                key = producer, topic.name, index
+                result = known.get(key)
+                if result is None:
+                    partition = broker.replicas.get(topic.name, index)
+                    result = known[key] = WritableTxnMarkerPartitionResult(index, _write(broker, partition, marker))
+                    if partition is not None and not result.error_code:
+                        written.append((partition, result))
                 results.append(result)
-                if partition is not None and not result.error_code:
-                    written.append((partition, result))
             topics.append(WritableTxnMarkerTopicResult(topic.name, results))
         response.markers.append(WritableTxnMarkerResult(marker.producer_id, topics))
     if not written:

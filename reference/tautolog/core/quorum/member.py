@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from typing import Final, NamedTuple, Protocol
 
 from tautolog.core.messages._base import ZERO_UUID
@@ -42,7 +43,7 @@ class StateMachine(Protocol):
     def commit(self, values: list[bytes], end_offset: int, epoch: int) -> None:
         """Apply the next committed values. They end at `end_offset`."""
 
-    def snapshot(self) -> list[bytes]:
+    def snapshot(self) -> Sequence[bytes]:
         """Return the shortest list of values that gives the current state."""
 
     def lead(self, epoch: int) -> None:
