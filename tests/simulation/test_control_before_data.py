@@ -1,5 +1,10 @@
 """A slow disk or a slow link delays records, but it does not stop their replication or the cluster."""
 
+import pytest
+
+from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.core.node import FailureKind, Peer
+from tautolog.core.partition.fetcher import Fetcher
 from tautolog.core.records.batch import parse
 from tautolog.core.records.record import build
 from tautolog.experiments.cluster import Cluster, Topic
@@ -39,6 +44,47 @@ def test_follower_copies_a_batch_that_needs_six_seconds():
         partition.sessions[follower.node.node_id].notify(partition)
         leader.node.after(0, lambda: None)
         assert cluster.world.run_for(14_000, lambda: follower.node.replicas.get("big", 0).log.end_offset == 1)
+
+
+@pytest.mark.parametrize(("configured", "silent_ms"), [("1000", 1000), ("7000", 7000), (None, 3000)])
+def test_fetch_is_given_up_after_the_socket_timeout(configured, silent_ms, monkeypatch):
+    times, fetched = [], Fetcher._fetched
+
+    def noted(fetcher, outcome):
+        if fetcher._node_id == follower.node.node_id:
+            times.append((cluster.now_ms, getattr(outcome, "kind", None)))
+        fetched(fetcher, outcome)
+
+    with Cluster(1, {"replica.socket.timeout.ms": configured} if configured else {}) as cluster:
+        cluster.start([Topic("orders", 1, {})])
+        leader = cluster.leader("orders", 0)
+        follower = next(broker for broker in cluster.brokers.values() if broker is not leader)
+        monkeypatch.setattr(Fetcher, "_fetched", noted)
+        cluster.world.run_for(2000)
+        leader.pause()
+        cluster.wait(lambda: times[-1][1] is FailureKind.TIMED_OUT, "the fetch ends")
+        assert times[-1][0] - times[-2][0] == pytest.approx(silent_ms, abs=50)
+
+
+def test_large_forwarded_requests_leave_the_heartbeats_alone():
+    def forward(megabytes):
+        configs = [CreatableTopicConfig("retention.ms", "x" * (1 << 14))] * 64 * megabytes
+        body = CreateTopicsRequest([CreatableTopic("orders", 1, 1, configs=configs)])
+        send = broker.node.channel.send
+        broker.node.after(0, lambda: send(19, (7, 7), body, outcomes.append, client=Peer(7, "/10.1.2.3")))
+
+    with Cluster(1, {"broker.session.timeout.ms": "3000", "broker.heartbeat.interval.ms": "500"}) as cluster:
+        cluster.start([])
+        broker, outcomes = cluster.brokers[1], []
+        image = cluster._controller.node.image
+        forward(17)
+        cluster.world.run_for(1000)
+        assert [outcome.kind for outcome in outcomes] == [FailureKind.TOO_LARGE]
+        cluster.world.network.link(broker.host, "controller").bytes_per_second = 200_000
+        forward(1)
+        assert cluster.world.run_for(20_000, lambda: len(outcomes) == 2 or not image.brokers[1].active)
+        assert image.brokers[1].active
+        assert outcomes[1].message.topics[0].error_code
 
 
 def test_voter_without_a_majority_warns_but_not_at_each_election():

@@ -14,7 +14,7 @@ MOST_GROWTH = 13
 LONGEST_STEP = 25_000
 """In calls. About 300,000 calls take 100 ms. This is a twentieth of it, and the part of a step that does not shrink with the size."""
 
-NOT_LINEAR = {"segments": {"use"}, "share-records": {"use", "delete"}}
+NOT_LINEAR = {"share-records": {"use", "delete"}}
 """Scenario -> the phases that miss the goal for growth."""
 LONG_STEPS = {
     "partitions": {"load"},

@@ -90,14 +90,14 @@ def answers_before_the_sync(patch):
 
 
 def loses_the_last_batch_in_recovery(patch):
-    real = Log.open
+    real = Log.opening
 
     def open_log(self, now):
-        real(self, now)
+        yield from real(self, now)
         if self.end_offset > 1 and not self.folder.startswith("__"):
             self._cut(self.end_offset - 1)
 
-    patch.setattr(Log, "open", open_log)
+    patch.setattr(Log, "opening", open_log)
 
 
 def never_answers_heartbeats(patch):

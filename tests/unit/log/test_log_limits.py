@@ -63,3 +63,23 @@ def test_jitter_rolls_segments_earlier():
             tried.append(b"v", timestamp=stamp)
         counts.append(len(tried.log.segments))
     assert counts[0] == 10 < counts[1]
+
+
+def test_search_by_time_skips_known_segments_and_notices_changes():
+    tried = TryLog(segment_bytes=100)
+    stamps = [500, 100, 900, 300, 700, 1100, 200]
+
+    def check():
+        for wanted in (1200, 50, 950, 600, 1200, 900, 1500):
+            found = tried.log.lookup_timestamp(wanted)
+            assert (found and found.offset) == next((n for n, stamp in enumerate(stamps) if stamp >= wanted), None)
+
+    for stamp in stamps:
+        tried.append(b"v", timestamp=stamp)
+    assert len(tried.log.segments) == len(stamps)
+    check()
+    tried.log.truncate(3)
+    stamps[3:] = [1300, 100, 1600]
+    for stamp in stamps[3:]:
+        tried.append(b"v", timestamp=stamp)
+    check()

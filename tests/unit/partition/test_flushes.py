@@ -1,7 +1,10 @@
 """`flush.messages` and `flush.ms` make records durable although nothing else syncs (`--fsync never`)."""
 
+from unittest.mock import Mock
+
 import pytest
 
+from support.cluster_world import ClusterWorld
 from support.small_broker import SmallBroker, batch, found
 from tautolog.core.errors import ErrorCode
 from tautolog.core.node import Synced
@@ -85,3 +88,18 @@ def test_config_can_be_set_and_removed_at_run_time():
     assert broker.produce("orders", batch()).base_offset == 1
     assert not any(isinstance(effect, Synced) for effect in broker.outbox)
     assert after_a_power_cut(broker, topic) == 1
+
+
+@pytest.mark.parametrize(("settings", "kept"), [({}, 0), ({"log_flush_interval_messages": 1}, 1)])
+def test_followers_sync_a_record_before_it_is_acknowledged(settings, kept):
+    world = ClusterWorld(1, synced=False, **settings).start()
+    world.create("orders")
+    world.run(500)
+    leader = world.controller().broker.image.partition("orders", 0).leader
+    world.produce(leader, "orders", 0, b"value")
+    assert world.run(1000, lambda: world.acknowledged)
+    folder = world.processes[leader].broker.replicas.get("orders", 0).log.folder
+    for process in world.processes.values():
+        process.disk.power_cut(Mock(below=lambda _: 0))
+        path = f"{folder}/{0:020d}.log"
+        assert bytes(process.disk.read(path, 0, 1000) if process.disk.size(path) else b"").count(b"value") == kept

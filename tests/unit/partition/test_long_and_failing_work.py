@@ -7,8 +7,10 @@ import pytest
 
 from support.logs import compressed, sealed
 from support.small_broker import START, SmallBroker, batch
+from tautolog.core import slices
 from tautolog.core.errors import ErrorCode
 from tautolog.core.log import compaction
+from tautolog.core.messages.write_txn_markers import WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest
 
 NOW = START.wall_ms
 COMPACTED = {"cleanup_policy": ("compact",), "segment_ms": 10, "min_cleanable_dirty_ratio": 0.0}
@@ -83,3 +85,52 @@ def test_folders_of_a_wide_topic_are_deleted_in_slices():
     assert 0 < sum("-delete" in name for name in broker.storage.list("")) <= 50
     broker.wait(100)
     assert broker.storage.list("") == []
+
+
+def restarted_with_a_long_recovery(monkeypatch):
+    broker = SmallBroker()
+    topic = broker.controller.add("orders")
+    for number in range(200):
+        broker.produce("orders", batch(producer_id=number, producer_epoch=0, base_sequence=0))
+    monkeypatch.setattr(slices, "BUDGET", 500)
+    broker = SmallBroker(broker.storage, topics=[topic])
+    assert broker.replicas.opening
+    assert broker.produce("orders", batch()).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    return broker
+
+
+def test_one_log_is_recovered_in_slices_and_gets_the_configs_of_their_end(monkeypatch):
+    broker = restarted_with_a_long_recovery(monkeypatch)
+    broker.controller.change("orders", retention_ms=12_345_678)
+    broker.wait(20)
+    assert broker.produce("orders", batch(producer_id=199, producer_epoch=0, base_sequence=0)).base_offset == 199
+    assert broker.produce("orders", batch()).base_offset == 200
+    assert broker.replicas.get("orders", 0).log.config.retention_ms == 12_345_678
+
+
+def test_topic_is_deleted_during_its_recovery(monkeypatch):
+    broker = restarted_with_a_long_recovery(monkeypatch)
+    broker.controller.drop("orders")
+    broker.wait(120_000)
+    assert (broker.replicas.opening, broker.replicas.partitions, broker.storage.list("")) == (False, {}, [])
+
+
+def test_stop_during_a_recovery_makes_the_records_durable(monkeypatch):
+    broker = restarted_with_a_long_recovery(monkeypatch)
+    broker.replicas.close()
+    broker.storage.power_cut()
+    broker = SmallBroker(broker.storage, topics=[broker.image.topics["orders"]])
+    broker.wait(20)
+    assert broker.replicas.get("orders", 0).log_end_offset == 200
+
+
+def test_repeated_marker_is_written_once():
+    broker = SmallBroker()
+    broker.verification = Mock()
+    broker.controller.add("orders")
+    marker = WritableTxnMarker(1, 0, True, [WritableTxnMarkerTopic("orders", [0] * 50)] * 2, 0)
+    broker.ask("write_txn_markers", WriteTxnMarkersRequest([marker, marker]), 1)
+    ((_, answer),) = broker.answers()
+    results = [result for one in answer.markers for topic in one.topics for result in topic.partitions]
+    assert [result.error_code for result in results] == [0] * 200
+    assert broker.replicas.get("orders", 0).log_end_offset == 1

@@ -323,7 +323,7 @@ def test_log_that_cannot_be_opened_is_retried(monkeypatch):
 
     world = WholeBroker()
     with monkeypatch.context() as broken:
-        broken.setattr(Log, "open", refuse)
+        broken.setattr(Log, "opening", refuse)
         world.controller.create_topic("orders", 1, {})
         assert world.broker.replicas.get("orders", 0) is None
     world.monotonic_ms += 5000

@@ -86,8 +86,9 @@ def test_new_leader_lists_no_end_offset_before_its_high_watermark_is_known(versi
     new = world.leader("orders", 0)
     wanted = ListOffsetsTopic("orders", [ListOffsetsPartition(0, -1, -1)])
     answers = []
-    world.send(new, 2, version, ListOffsetsRequest(-1, 0, [wanted]), answers.append)
     partition = world.processes[new].broker.replicas.get("orders", 0)
+    assert world.run(1000, lambda: partition.leads)
+    world.send(new, 2, version, ListOffsetsRequest(-1, 0, [wanted]), answers.append)
     world.run(1000, lambda: answers)
     assert partition.high_watermark == 0
     assert answers[0].topics[0].partitions[0].error_code == error

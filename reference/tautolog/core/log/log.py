@@ -121,12 +121,13 @@ class Log:
     # starting and stopping
 
     def open(self, now: Instant) -> None:
-        """Recover the log from the files in the folder, and report removed data.
+        """Do all of `opening` now."""
+        finish(self.opening(now))
 
-        After a crash, this may wait for the disk.
-        """
+    def opening(self, now: Instant) -> Work:
+        """Recover the log from the files in the folder, and report removed data. After a crash, this may wait for the disk."""
         recovery = Recovery(self._storage, self.folder, self.config, self._report, now)
-        recovery.run()
+        yield from recovery.run()
         self._install(recovery.segments)
         self._written = recovery.checkpoint
         self._snapshots = Snapshots(self._storage, self.folder, recovery.snapshots, recovery.checkpoint.snapshot)
@@ -173,8 +174,7 @@ class Log:
     def checkpoint(self) -> None:
         """Move the recovery point to the current end of the log, as soon as this end is durable and committed.
 
-        After a crash, `open` scans only the data after the recovery point. An error of the disk is reported and not
-        raised.
+        After a crash, `open` scans only the data after the recovery point. An error of the disk is reported and not raised.
         """
         if self._planned is not None:
             return
@@ -341,7 +341,8 @@ class Log:
         """Return the first record with this timestamp or a later one. With None, the first one with the largest timestamp."""
         if timestamp is None:
             return restarting(lambda: newest(self._segments, self.start_offset), self._version)
-        return restarting(lambda: first_at(self._segments, timestamp, self.start_offset), self._version)
+        peaks = self._reader.peaks
+        return restarting(lambda: first_at(self._segments, peaks, timestamp, self.start_offset), self._version)
 
     def _version(self) -> int:
         return self._reader.version
@@ -368,9 +369,8 @@ class Log:
 
         `then` is called when the next append is allowed.
 
-        Usually the log is truncated when this method returns. An unclean leader election may require a truncation below
-        the recovery point. Then the recovery point must move back first, and the log is truncated right before `then`
-        is called. If a new leader epoch begins in the meantime, the log is not truncated.
+        Usually the log is truncated at once. After an unclean election, the recovery point may have to move back first. Then the
+        log is truncated right before `then` is called, unless a new leader epoch has begun in the meantime.
         """
         if max(offset, self.start_offset) >= max(self.recovery_point, self._written.snapshot):
             self._cut(offset)
@@ -399,7 +399,7 @@ class Log:
     def _producers_at(self, offset: int) -> ProducerStates:
         if not self.producers.producers and not self.producers.aborted:
             return ProducerStates()
-        return replay_producers(self._storage, self.folder, self._segments, offset, self._written)
+        return finish(replay_producers(self._storage, self.folder, self._segments, offset, self._written))
 
     def _cut(self, offset: int) -> None:
         offset = max(offset, self.start_offset)

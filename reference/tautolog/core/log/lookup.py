@@ -5,6 +5,7 @@ A search may pass many segments and decode a batch with millions of records, so 
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import islice
 from typing import NamedTuple
@@ -27,10 +28,18 @@ class TimestampOffset(NamedTuple):
     leader_epoch: int
 
 
-def first_at(segments: Sequence[Segment], timestamp: int, start_offset: int) -> Steps[TimestampOffset | None]:
-    """Return the first record at or above `start_offset` with this timestamp or a later one."""
-    for segment in segments:
+def first_at(
+    segments: Sequence[Segment], peaks: list[int], timestamp: int, start_offset: int
+) -> Steps[TimestampOffset | None]:
+    """Return the first record at or above `start_offset` with this timestamp or a later one.
+
+    `peaks[n]` is the largest timestamp up to segment `n`. The search extends this list, so that the next one can skip these segments.
+    """
+    for number in range(bisect_left(peaks, timestamp), len(segments)):
+        segment = segments[number]
         yield from segment.loading_times()
+        if number == len(peaks) < len(segments) - 1:  # the last segment still grows
+            peaks.append(max([segment.largest[0], *peaks[-1:]]))
         yield ENTRY
         if segment.largest[0] < timestamp:
             continue

@@ -27,7 +27,7 @@ from tautolog.core.records.crc32c import crc32c
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import batch_records
 from tautolog.core.slices import ENTRY, Work
-from tautolog.core.steps import SPAN, finish
+from tautolog.core.steps import SPAN, Steps, finish
 
 BATCHES_KEPT: Final = 5
 """A producer may have this number of requests in flight. An older repeated batch counts as a gap."""
@@ -286,6 +286,10 @@ class ProducerStates:
         return _sealed(out, list(starmap(_ABORTED.pack, self.aborted)))
 
     def load(self, content: Buffer) -> bool:
+        """Do all of `loading` now."""
+        return finish(self.loading(content))
+
+    def loading(self, content: Buffer) -> Steps[bool]:
         """Read a snapshot of Kafka or Tautolog. Return False if it is damaged; there are no producers then."""
         self.clear()
         self.changed = False
@@ -297,18 +301,25 @@ class ProducerStates:
             for _ in range(count):
                 self._load_entry(*_ENTRY.unpack_from(content, position))
                 position += _ENTRY.size
+                yield SPAN
             if position < len(content):
-                position = self._load_older(content, position)
+                position = yield from self._load_older(content, position)
             if position < len(content):
                 (count,) = _COUNT.unpack_from(content, position)
                 starts = range(position + _COUNT.size, len(content), _ABORTED.size)
-                self.aborted = [Aborted(*_ABORTED.unpack_from(content, start)) for start in starts[:count]]
+                for start in starts[:count]:
+                    self.aborted.append(Aborted(*_ABORTED.unpack_from(content, start)))
+                    self._index.add(self.aborted[-1])
+                    yield SPAN
         except (error, KeyError):
             self.clear()
             return False
-        open_at = [(known.current_txn_first_offset, known.producer_id) for known in self.producers.values()]
-        self._open = OrderedDict((producer_id, offset) for offset, producer_id in sorted(open_at) if offset >= 0)
-        self._index = AbortedIndex(self.aborted)
+        open_at = [
+            (known.current_txn_first_offset, known.producer_id)
+            for known in self.producers.values()
+            if known.current_txn_first_offset >= 0
+        ]
+        self._open = OrderedDict((producer_id, offset) for offset, producer_id in sorted(open_at))
         return True
 
     def _load_entry(
@@ -333,13 +344,14 @@ class ProducerStates:
                 ProducerBatch(first_sequence, last_sequence, last_offset - delta, last_offset, timestamp)
             )
 
-    def _load_older(self, content: Buffer, position: int) -> int:
+    def _load_older(self, content: Buffer, position: int) -> Steps[int]:
         (count,) = _COUNT.unpack_from(content, position)
         position += _COUNT.size
         for _ in range(count):
             producer_id, *fields = _OLDER.unpack_from(content, position)
             self.producers[producer_id].batches.insert(-1, ProducerBatch(*fields))
             position += _OLDER.size
+            yield SPAN
         return position
 
 

@@ -37,6 +37,7 @@ class Reader:
         "_positions",
         "_segments",
         "_storage",
+        "peaks",
         "read_end",
         "version",
     )
@@ -45,6 +46,8 @@ class Reader:
         self.read_end = self._last_end = 0
         self.version = 0
         """Changes when positions in the files, or their names, are no longer valid."""
+        self.peaks: list[int] = []
+        """The cache of `lookup.first_at`."""
         self._storage = storage
         self._segments = segments
         self._bases = bases
@@ -55,6 +58,7 @@ class Reader:
     def forget(self) -> None:
         """Clear the caches, because the segments have changed."""
         self.version += 1
+        self.peaks.clear()
         self._positions.clear()
         self._last = None
 

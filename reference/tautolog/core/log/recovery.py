@@ -31,11 +31,13 @@ from tautolog.core.log.segment import (
 from tautolog.core.ports import Instant, Storage
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.timestamps import mend
+from tautolog.core.slices import RECORD, Work
+from tautolog.core.steps import Steps, bytes_cost
 
 
 def replay_producers(
     storage: Storage, folder: str, segments: list[Segment], end_offset: int, checkpoint: Checkpoint | None = None
-) -> ProducerStates:
+) -> Steps[ProducerStates]:
     """Build the states of all producers at `end_offset`, from the best snapshot and the batches after it.
 
     No producer has changed between the snapshot of a `checkpoint` and its recovery point, so these batches are not read.
@@ -44,7 +46,7 @@ def replay_producers(
     snapshot = -1
     for offset in reversed(offsets_of(storage.list(folder), SNAPSHOT)):
         path = file_name(folder, offset, SNAPSHOT)
-        if offset <= end_offset and states.load(storage.read(path, 0, storage.size(path))):
+        if offset <= end_offset and (yield from states.loading(storage.read(path, 0, storage.size(path)))):
             snapshot = offset
             break
     from_offset = max(snapshot, 0)
@@ -58,6 +60,7 @@ def replay_producers(
             if batch.base_offset >= from_offset:
                 mend(chunk, batch)
                 states.observe(batch, chunk)
+            yield RECORD + bytes_cost(batch.size)
     states.changed = True
     return states
 
@@ -83,7 +86,7 @@ class Recovery:
         self._cut = False
         self._states_from = 0  # the producer states contain all batches below this offset
 
-    def run(self) -> None:
+    def run(self) -> Work:
         """Recover the log. Raises `StorageError` if the disk refuses a call."""
         names = finish_swaps(self._storage, self._folder, self._storage.list(self._folder))
         known = self._read_checkpoint(names)
@@ -92,22 +95,22 @@ class Recovery:
         self.start_offset = self.checkpoint.start_offset
         if known is None and bases:
             self.start_offset = self._start_without_checkpoint(bases[0], names)
-        self._find_segments(self._usable(bases), names)
-        self._read_producers(names)
+        yield from self._find_segments(self._usable(bases), names)
+        yield from self._read_producers(names)
         if self.segments:
             starts = [segment.base_offset for segment in self.segments]
             first = max(bisect_right(starts, self.checkpoint.segment) - 1, 0)
             size = self.segments[first].size
             self._begin(self.segments[first])
-            self._read_epochs(names, self.segments[: first + 1])
-            self._scan(first, size)
+            yield from self._read_epochs(names, self.segments[: first + 1])
+            yield from self._scan(first, size)
         else:
             self.end_offset = self.checkpoint.recovery_point
-            self._read_epochs(names, [])
+            yield from self._read_epochs(names, [])
         if self.end_offset < self.start_offset or not self.segments:
             self._remove_all()
         if self.end_offset < self._states_from:
-            self.producers = replay_producers(self._storage, self._folder, self.segments, self.end_offset)
+            self.producers = yield from replay_producers(self._storage, self._folder, self.segments, self.end_offset)
         self.epochs.truncate_from_end(self.end_offset)
         self.epochs.truncate_from_start(self.start_offset)
         self._keep_snapshots(offsets_of(names, SNAPSHOT))
@@ -160,7 +163,7 @@ class Recovery:
         self._cut = True
         return []
 
-    def _find_segments(self, bases: list[int], names: list[str]) -> None:
+    def _find_segments(self, bases: list[int], names: list[str]) -> Work:
         indexed, kept = set(offsets_of(names, INDEX)) & set(offsets_of(names, TIMEINDEX)), set(bases)
         for suffix in (INDEX, TIMEINDEX):
             for base in offsets_of(names, suffix):
@@ -180,19 +183,20 @@ class Recovery:
             else:
                 segment.found(self._storage.size(segment.log_path), indexed=base in indexed)
                 self.segments.append(segment)
+            yield 2 * RECORD
 
-    def _read_producers(self, names: list[str]) -> None:
+    def _read_producers(self, names: list[str]) -> Work:
         """Read the producer states at the recovery point, from the snapshot that the checkpoint names."""
         offset = self.checkpoint.snapshot
         self._states_from = max(self.checkpoint.recovery_point, offset)
         if offset < 0:
             return
         name = f"{offset:020d}{SNAPSHOT}"
-        if name not in names or not self.producers.load(self._read(name)):
+        if name not in names or not (yield from self.producers.loading(self._read(name))):
             self._report("warning", f"{self._folder}/{name} is missing or damaged: producers are read from the log")
             self._states_from = 2**63  # build all states when the end of the log is known
 
-    def _read_epochs(self, names: list[str], below: list[Segment]) -> None:
+    def _read_epochs(self, names: list[str], below: list[Segment]) -> Work:
         """Read the epochs below the start of the scan from their file, or from the batches if it is missing."""
         point = self.end_offset
         if EPOCHS_FILE in names:
@@ -206,6 +210,7 @@ class Recovery:
             for _, batch, _ in segment.walk(self.start_offset):
                 if batch.base_offset < point and batch.leader_epoch > self.epochs.latest:
                     self.epochs.assign(batch.leader_epoch, batch.base_offset)
+                yield RECORD + bytes_cost(batch.size)
 
     def _keep_snapshots(self, offsets: list[int]) -> None:
         """Delete producer snapshots above the end of the log."""
@@ -231,7 +236,7 @@ class Recovery:
         segment.restart()
         self.end_offset = segment.base_offset
 
-    def _scan(self, first: int, size: int) -> None:
+    def _scan(self, first: int, size: int) -> Work:
         """Scan all data after the recovery point. `size` is the length of the first file."""
         for index, segment in enumerate(self.segments[first:], first):
             if index > first:
@@ -244,23 +249,22 @@ class Recovery:
                 size = segment.size
                 segment.restart()
             position = segment.size
-            try:
-                self._walk(segment, position, size)
-            except RecordsError as error:
-                self._truncate(index, size, str(error))
+            why = yield from self._walk(segment, position, size)
+            self.scanned_bytes += segment.size - position
+            if segment.size > position:
+                self._storage.mark_dirty(segment.log_path)  # answers about this data must wait for a sync
+            if why:
+                self._truncate(index, size, why)
                 return
-            finally:
-                self.scanned_bytes += segment.size - position
-                if segment.size > position:
-                    self._storage.mark_dirty(segment.log_path)  # answers about this data must wait for a sync
 
-    def _walk(self, segment: Segment, position: int, size: int) -> None:
+    def _walk(self, segment: Segment, position: int, size: int) -> Steps[str]:
+        """Scan one segment. Return why its next batch is invalid, or an empty text at its end."""
         epochs, producers, states_from, end = self.epochs, self.producers, self._states_from, self.end_offset
         highest = segment.base_offset + MAX_RELATIVE_OFFSET  # no checksum covers the base offset of a batch
         try:
             for at, batch, chunk in scan(self._storage, segment.log_path, position, size, verify=True):
                 if not end <= batch.base_offset <= batch.last_offset <= highest:
-                    raise RecordsError(f"offset {batch.base_offset} follows {end - 1}")
+                    return f"offset {batch.base_offset} follows {end - 1}"
                 mend(chunk, batch)
                 if batch.leader_epoch > epochs.latest:
                     epochs.assign(batch.leader_epoch, batch.base_offset)
@@ -269,8 +273,12 @@ class Recovery:
                 segment.note(batch, at)
                 self.scanned_batches += 1
                 end = batch.next_offset
+                yield RECORD + (batch.size >> 10)
+        except RecordsError as error:
+            return str(error)
         finally:
             self.end_offset = end
+        return ""
 
     def _truncate(self, index: int, size: int, why: str) -> None:
         """The log ends in this segment, after its last valid batch. Remove the rest and the later segments."""

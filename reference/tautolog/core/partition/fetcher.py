@@ -14,6 +14,7 @@ from functools import partial
 from typing import Final, cast
 
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.configs.definitions import Source
 from tautolog.core.errors import ErrorCode, InvariantBroken
 from tautolog.core.messages.fetch import (
     FetchPartition,
@@ -37,10 +38,11 @@ from tautolog.core.situations import Situation
 FETCH: Final = 1, (17, 18)
 CHANNEL: Final = "replication"
 ANSWER_MS: Final = 2500
-"""A fetch is given up after its maximal wait and this time without a byte, because a dead connection would delay all commits.
+"""Unless `replica.socket.timeout.ms` is set, a fetch is repeated on a new connection after its maximal wait and this time without a byte.
 
-If the leader is only slow, the next fetch must be more patient. So it waits for `replica.socket.timeout.ms`, which is also the limit.
+A dead connection would delay all commits. If the leader is only slow, the next fetch waits for the default of that config.
 """
+TIMEOUT: Final = "replica.socket.timeout.ms"
 WARN_MS: Final = 10_000, 60_000
 """The time without progress until the first warning, and the time between two warnings."""
 RETRY_MS: Final = 20
@@ -76,6 +78,7 @@ class Fetcher:
         """The partitions whose last append has failed. Only the first failure is logged."""
         self._session_epoch = 0
         self._busy = self._patient = False
+        self._exact = any(TIMEOUT in layer for source, layer in config.all_layers() if source is not Source.DEFAULT)
         self._quick_ms = self._warn_ms = 0
         self._stuck: dict[tuple[bytes, int] | None, int] = {}
         """The time of the first failure in a row, for each partition and for the whole fetch (None)."""
@@ -132,7 +135,7 @@ class Fetcher:
             # The offset of a fetch tells the leader that these records are safe (`flush.messages`).
             self._runtime.when_durable(self._fetch, Durable.DATA)
             return
-        timeout_ms = self._config.get_int("replica.socket.timeout.ms")
+        timeout_ms = self._config.get_int(TIMEOUT)
         wait_ms = min(self._config.get_int("replica.fetch.wait.max.ms"), max(timeout_ms // 2, 1))
         body = FetchRequest(
             replica_state=Replica(self._node_id, own.epoch),
@@ -146,7 +149,7 @@ class Fetcher:
         )
         self._changed, self._forgotten = {}, {}
         self._quick_ms = self._runtime.now.monotonic_ms + wait_ms + ANSWER_MS // 2
-        if not self._patient:
+        if not (self._patient or self._exact):
             timeout_ms = min(timeout_ms, wait_ms + ANSWER_MS)
         self._runtime.call(address, CHANNEL, *FETCH, body, self._fetched, timeout_ms=timeout_ms)
 

@@ -8,12 +8,14 @@ A change opens logs for about 50 ms. If it has more, they are opened in slices, 
 
 from __future__ import annotations
 
+import math
 from collections import OrderedDict
 from contextlib import suppress
 from functools import partial
 from itertools import accumulate
 from typing import Final
 
+from tautolog.core import slices
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
@@ -34,13 +36,14 @@ from tautolog.core.partition.replication import Replication
 from tautolog.core.partition.turns import Turns
 from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.core.runtime import Runtime
-from tautolog.core.slices import BUDGET, ENTRY, FILE, RECORD, Job, Work
+from tautolog.core.slices import ENTRY, FILE, RECORD, Job, Work
+from tautolog.core.steps import Steps, finish
 from tautolog.core.timers import Action
 
 OPEN_AGAIN_MS: Final = 5000
 OPENING: Final = "opening"
-_AT_ONCE: Final = 3 * BUDGET
-"""The cost that one change of the metadata may spend on its partitions before the rest goes into slices."""
+_AT_ONCE: Final = 3
+"""The budgets that one change of the metadata may spend on its partitions before the rest goes into slices."""
 
 
 class Replicas:
@@ -63,7 +66,7 @@ class Replicas:
         self._log_configs: dict[tuple[tuple[str, str], ...], LogConfig] = {}
         self._folders = Folders(runtime)
         self._work = RecoveryWork()
-        self._unopened: OrderedDict[Key, None] = OrderedDict()
+        self._unopened: OrderedDict[Key, Work | None] = OrderedDict()  # with the recovery, if it has begun
         self._opener: Job | None = None
         self._spent = 0  # on opening logs, in the current change of the metadata
         self._retried: set[Key] = set()
@@ -142,32 +145,48 @@ class Replicas:
         elif (partition := self.partitions.get(key)) is not None:
             partition.update(state, self._runtime.now, self._runtime.without)
             self.replication.placed(partition)
-        elif self._spent < _AT_ONCE or topic.name in INTERNAL:  # the coordinators look for theirs in this step
-            self._spent += self._open(topic, index)
+        elif topic.name in INTERNAL:  # the coordinators look for theirs in this step
+            self._spent += self._open(topic, index, math.inf)
+        elif self._spent < _AT_ONCE * slices.BUDGET:
+            self._spent += self._open(topic, index, slices.BUDGET)
         else:
-            self._unopened[key] = None
+            self._unopened.setdefault(key)
 
     # opening
 
     def _open_the_rest(self) -> Work:
-        yield BUDGET  # this step has done enough
+        yield slices.BUDGET  # this step has done enough
         while self._unopened:
             name, index = next(iter(self._unopened))
-            yield self._open(self._metadata.image.topics[name], index)
+            yield self._open(self._metadata.image.topics[name], index, 5 * FILE)
 
     def open_now(self, topic: str, index: int) -> Partition | None:
         """Open a log that waits for its slice, so that a client can use a topic as soon as it has created it."""
-        if (topic, index) in self._unopened:
-            self._open(self._metadata.image.topics[topic], index)
+        if (topic, index) in self._unopened and self._unopened[topic, index] is None:
+            self._open(self._metadata.image.topics[topic], index, 5 * FILE)
         return self.partitions.get((topic, index))
 
-    def _open(self, topic: Topic, index: int) -> int:
-        """Open the log of a partition and begin to serve it. Return the cost."""
-        runtime, key, state = self._runtime, (topic.name, index), topic.partitions[index]
-        self._unopened.pop(key, None)
-        log = self._opened_log(topic, index)
+    def _open(self, topic: Topic, index: int, most: float) -> int:
+        """Open a partition, and return the cost. If it is more than `most`, the rest of the work is the first to wait for a slice."""
+        key, spent = (topic.name, index), 0
+        work = self._unopened.pop(key, None) or self._opening(topic, index)
+        for cost in work:
+            spent += cost
+            if spent > most:
+                self._unopened[key] = work
+                self._unopened.move_to_end(key, last=False)
+                return spent
+        partition = self.partitions.get(key)
+        return spent + FILE // 2 + (4 * FILE if partition is None or partition.log.segments else 0)
+
+    def _opening(self, topic: Topic, index: int) -> Work:
+        """Recover the log of a partition and begin to serve it."""
+        log = yield from self._recovering(topic, index)
         if log is None:
-            return FILE
+            return
+        topic = self._metadata.image.by_id[topic.topic_id]  # it may have changed meanwhile
+        runtime, key, state = self._runtime, (topic.name, index), topic.partitions[index]
+        log.config = self.log_config(topic)
         self._led_to.pop(key, None)
         partition = Partition(topic.name, topic.topic_id, index, log, node_id=self._node_id, report=runtime.report)
         self.partitions[key] = partition
@@ -176,9 +195,8 @@ class Replicas:
         self._flush_as_configured(partition)
         partition.update(state, runtime.now, runtime.without)
         self.replication.placed(partition)
-        return FILE // 2 + (4 * FILE + RECORD * len(log.segments) + (log.unscanned >> 10) if log.segments else 0)
 
-    def _opened_log(self, topic: Topic, index: int) -> Log | None:
+    def _recovering(self, topic: Topic, index: int) -> Steps[Log | None]:
         """Recover a log from its files. If that fails, set the partition aside and try again later."""
         runtime, key = self._runtime, (topic.name, index)
         folder = folder_of(topic.name, topic.topic_id, index)
@@ -186,7 +204,7 @@ class Replicas:
         log = Log(runtime.storage, folder, self.log_config(topic), runtime.report, when_durable, self._work)
         try:
             self._folders.make_room(folder)
-            log.open(runtime.now)
+            yield from log.opening(runtime.now)
         except Exception as error:  # a failure stays in its partition
             why = str(error)
             if OPENING not in self.set_aside.get(key, ()) and not isinstance(error, StorageError):
@@ -194,8 +212,9 @@ class Replicas:
             elif isinstance(error, (SyncFailed, InvariantBroken)):
                 raise
         else:
+            state = self._metadata.image.by_id[topic.topic_id].partitions[index]
             epoch, end_offset = self._led_to.get(key, (NO_EPOCH, 0))
-            if log.end_offset >= end_offset or epoch != topic.partitions[index].leader_epoch:
+            if log.end_offset >= end_offset or epoch != state.leader_epoch:
                 return log
             # The followers would not notice it if other records got the same offsets in the same epoch.
             why = f"its log ends at offset {log.end_offset}, but this leader has written up to {end_offset}"
@@ -226,7 +245,7 @@ class Replicas:
             self._led_to[key] = partition.leader_epoch, old.end_offset
         with suppress(StorageError):  # recovery removes what remains of a round of the cleaner
             old.abandon()
-        log = self._opened_log(topic, partition.index)
+        log = finish(self._recovering(topic, partition.index))
         if log is None:
             for session in partition.sessions.values():
                 session.invalidate()
@@ -265,7 +284,7 @@ class Replicas:
             changed = [name for kind, name in changes.configs if kind == Resource.TOPIC]
         if changed:
             work = self._configuring(changed)
-            if any(spent > _AT_ONCE for spent in accumulate(work)):
+            if any(spent > _AT_ONCE * slices.BUDGET for spent in accumulate(work)):
                 self._runtime.slices.start("a change of configs", work)
 
     def _configuring(self, names: list[str]) -> Work:
@@ -317,6 +336,8 @@ class Replicas:
     def close(self) -> None:
         """Stop cleanly: write high watermarks, producer snapshots and the marks of a clean shutdown."""
         self._folders.close()
+        for name, index in self._unopened:  # so that the sync covers what a killed process has left in them
+            finish(self._recovering(self._metadata.image.topics[name], index))
         prepared = [one.log for one in self.partitions.values() if self._closes(one.log, one.log.prepare_close)]
         self._runtime.storage.sync_all()
         for log in prepared:
