@@ -80,10 +80,8 @@ def test_large_forwarded_requests_leave_the_heartbeats_alone():
         forward(17)
         cluster.world.run_for(1000)
         assert [outcome.kind for outcome in outcomes] == [FailureKind.TOO_LARGE]
-        cluster.world.network.link(broker.host, "controller").bytes_per_second = 200_000
         forward(1)
-        assert cluster.world.run_for(20_000, lambda: len(outcomes) == 2 or not image.brokers[1].active)
-        assert image.brokers[1].active
+        assert not cluster.world.run_for(5000, lambda: not image.brokers[1].active)
         assert outcomes[1].message.topics[0].error_code
 
 

@@ -14,6 +14,7 @@ from tautolog.core.messages.offset_for_leader_epoch import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
+from tautolog.core.node import Peer, Request
 from tautolog.core.partition.fetches import BY_RACK
 
 NOT_LEADER = ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -88,9 +89,10 @@ def test_new_leader_lists_no_end_offset_before_its_high_watermark_is_known(versi
     answers = []
     partition = world.processes[new].broker.replicas.get("orders", 0)
     assert world.run(1000, lambda: partition.leads)
-    world.send(new, 2, version, ListOffsetsRequest(-1, 0, [wanted]), answers.append)
-    world.run(1000, lambda: answers)
     assert partition.high_watermark == 0
+    request = Request(2, version, "test", ListOffsetsRequest(-1, 0, [wanted]), answers.append)
+    world.processes[new].step(world.processes[new].broker.receive, Peer(10**6, "/client"), request)
+    world.run(1000, lambda: answers)
     assert answers[0].topics[0].partitions[0].error_code == error
     assert world.run(1000, lambda: partition.high_watermark == 1)
     assert list_end(world, new).offset == 1
