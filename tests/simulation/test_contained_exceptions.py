@@ -1,0 +1,86 @@
+"""An exception at any place of the core ends only its step: no node stops, and the clients keep all their guarantees.
+
+The exceptions strike at the start of random functions, so they leave state half changed, as a bug would.
+"""
+
+import sys
+from random import Random
+from traceback import walk_stack
+
+import pytest
+
+from tautolog.campaign.profiles import PROFILES
+from tautolog.campaign.run import Run
+from tautolog.core.reloading import REPLICATED
+from tautolog.net.node import Driver, Fsync
+from tautolog.sim.choices import Seeded
+from tautolog.sim.scheduler import MILLISECOND
+from tautolog_checkers import Outcome
+
+PAUSE_MS = 300
+STEPS = {
+    ("tautolog.core.broker", "receive"),
+    *(("tautolog.core.runtime", name) for name in ("wake", "durable", "answered")),
+}
+NO_STEPS = {"<module>", "recover", "note"}
+"""An import, the recovery from the last exception, and a part of the use of a committed metadata record."""
+MECHANISM = {
+    f"tautolog.core.{name}" for name in ("broker", "runtime", "services", "reloading", "timers", "slices", "node")
+}
+STOPPING = {f"tautolog.core.{name}" for name in (*REPLICATED, "metadata.image", "metadata.records")}
+"""An exception in replicated state stops the node on purpose."""
+
+
+class BugError(Exception):
+    pass
+
+
+class Bugs:
+    """Raises `BugError` again and again. Each function has the same chance, however often it is called."""
+
+    def __init__(self, run, seed):
+        self.world = run.world
+        self.random = Random(seed)
+        self.end_ns = run.profile.seconds * 1000 * MILLISECOND
+        self.seen = set()
+        self.struck = []
+        self.world.scheduler.after(1000 * MILLISECOND, self.arm)
+
+    def arm(self, _):
+        self.seen.clear()
+        if self.world.now_ns < self.end_ns:
+            sys.setprofile(self.strike)  # Python removes a function that raises
+            self.world.scheduler.after(PAUSE_MS * MILLISECOND, self.arm)
+        else:
+            sys.setprofile(None)
+
+    def strike(self, frame, event, _):
+        if event != "call" or frame.f_code in self.seen:
+            return
+        self.seen.add(frame.f_code)
+        module = frame.f_globals.get("__name__", "")
+        if not module.startswith("tautolog.core.") or module in MECHANISM or self.random.randrange(100):
+            return
+        stack = [(one.f_globals.get("__name__", ""), one.f_code.co_name) for one, _ in walk_stack(frame)]
+        step = [(module, name) for module, name in stack if module.startswith("tautolog.core.")]
+        if step[-1] not in STEPS or any(module in STOPPING or name in NO_STEPS for module, name in step):
+            return
+        self.struck.append(f"{module}.{frame.f_code.co_qualname}")
+        raise BugError
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(1, 20))])
+@pytest.mark.parametrize("profile", ["cluster", "transactions", "consumer-groups", "share-groups", "streams-groups"])
+def test_guarantees_hold_with_exceptions_at_random_places(profile, seed, monkeypatch, contained):
+    monkeypatch.setattr(Driver, "contain", lambda *_: None)
+    run = Run(Seeded(seed), PROFILES[profile], Fsync.ALWAYS, seed=seed)
+    bugs = Bugs(run, seed)
+    try:
+        result = run.execute()
+    finally:
+        sys.setprofile(None)
+        others = [error for error in contained if not isinstance(error, BugError)]
+        contained[:] = others
+    failed = [line for line in result.history.splitlines() if b'"failed"' in line]
+    assert (result.outcome, failed) == (Outcome.HOLDS, []), (list(result.verdict.forbidden), bugs.struck)
+    assert len(bugs.struck) > 3
