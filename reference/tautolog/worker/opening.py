@@ -6,6 +6,9 @@ position is committed before anything is read. Otherwise the next start would lo
 
 A commit names its topic, and not the topic's id. The commit of a worker that has stalled can so reach a new topic with the same
 name. So each commit has the id in its metadata, and one with another id counts as no offset.
+
+With the guarantee "inbox", the store has the id instead. A worker of an earlier release takes any other metadata than `MARK` for the
+reset of an operator, so it would repeat effects during a rolling upgrade. All workers of such a group share one store anyway.
 """
 
 from __future__ import annotations
@@ -111,6 +114,8 @@ class Opener:
         known = await self._store.load(list(logs.values()))
         marks = {name: self._mark(topic) for name, topic in topics.items()}
         outdated = {place for place, offset in committed.items() if _is_outdated(offset.metadata, marks[place.topic])}
+        notes, replaced = await self._replaced(logs, known)
+        outdated |= {place for place in replaced if place in committed and _is_of_worker(committed[place].metadata)}
         committed = {place: offset for place, offset in committed.items() if place not in outdated}
         offsets, changed = {}, set()
         for place, one in logs.items():
@@ -122,6 +127,8 @@ class Opener:
         starts = {place: offset for place, offset in offsets.items() if offset is not None}
         if commits := {one: OffsetAndMetadata(starts[one], marks[one.topic]) for one in starts if one in changed}:
             await self._consumer.commit(commits)
+        if noted := {note: [range(1)] for place in starts for note in notes.get(place, ())}:
+            await self._store.save(Progress(finished=noted), {})  # only now, because the old commit is replaced
         opened = []
         for place, offset in starts.items():
             one, subscription = logs[place], self._worker.subscriptions[place.topic]
@@ -130,6 +137,24 @@ class Opener:
             partition = Assigned(place, one, subscription, offset, known[one], lease, marks[place.topic])
             opened.append(Opened(partition, topics[place.topic].uuid, known[one]))
         return opened
+
+    async def _replaced(
+        self, logs: Mapping[TopicPartition, Partition], known: Mapping[Partition, Known]
+    ) -> tuple[dict[TopicPartition, list[Partition]], set[TopicPartition]]:
+        """With "inbox": find the partitions that the group has opened before, but only in an earlier topic with this name.
+
+        The store has two notes for each opened partition, one with the name and one with the id. Return the missing notes, too.
+        """
+        if self._worker.guarantee != "inbox":
+            return {}, set()
+        prefix = f"opened:{self._cluster.id}"
+        notes = {
+            place: [Partition(f"{prefix}:{kind}", place.partition) for kind in (place.topic, f"id:{one.topic_id}")]
+            for place, one in logs.items()
+        }
+        stored = await self._store.load([note for pair in notes.values() for note in pair])
+        new = {place: pair for place, pair in notes.items() if not stored[pair[1]].finished}
+        return new, {place for place in new if stored[new[place][0]].finished and not known[logs[place]].finished}
 
     async def _resume(
         self,
@@ -188,7 +213,8 @@ class Opener:
         return Partition(f"first:{self._cluster.id}:{self._cluster.topics[name].id}", 0)
 
     def _mark(self, topic: Topic) -> str:
-        return MARK if topic.uuid == ZERO_UUID else f"{MARK} {self._cluster.id} {topic.id}"
+        plain = topic.uuid == ZERO_UUID or self._worker.guarantee == "inbox"
+        return MARK if plain else f"{MARK} {self._cluster.id} {topic.id}"
 
 
 def _is_of_worker(metadata: str | None) -> bool:

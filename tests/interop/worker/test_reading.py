@@ -129,8 +129,12 @@ def test_topic_that_is_created_again_during_a_stall_is_read_from_its_beginning(e
     assert seen == [b"old"] * 3 + [b"new"] * 5
 
 
-def test_late_commit_for_a_deleted_topic_is_not_used(env):
+@pytest.mark.parametrize("guarantee", ["at-least-once", "inbox"])
+def test_late_commit_for_a_deleted_topic_is_not_used(env, guarantee, tmp_path):
     worker, seen = collecting(env)
+    inbox = guarantee == "inbox"
+    if inbox:
+        worker.guarantee, worker.store = guarantee, f"sqlite:///{tmp_path}/store"
 
     async def scenario():
         place = TopicPartition(env.topic, 0)
@@ -140,6 +144,7 @@ def test_late_commit_for_a_deleted_topic_is_not_used(env):
             await committed(env, {0: 1})
         async with kafka.Admin(env.bootstrap, {}) as admin:
             late = await admin.committed(env.group, [place])
+        assert not inbox or late[place].metadata == "tautolog", "an earlier release would repeat effects"
         await create_again(env)
         await env.send(*values(b"a", b"b"))
         await commit(env, late)
