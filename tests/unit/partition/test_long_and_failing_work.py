@@ -10,6 +10,7 @@ from support.small_broker import START, SmallBroker, batch
 from tautolog.core import slices
 from tautolog.core.errors import ErrorCode
 from tautolog.core.log import compaction
+from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.messages.write_txn_markers import WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest
 
 NOW = START.wall_ms
@@ -134,3 +135,37 @@ def test_repeated_marker_is_written_once():
     results = [result for one in answer.markers for topic in one.topics for result in topic.partitions]
     assert [result.error_code for result in results] == [0] * 200
     assert broker.replicas.get("orders", 0).log_end_offset == 1
+
+
+def begin_wide_request(acks, **configs):
+    broker = SmallBroker()
+    broker.controller.add("wide", 1000, **configs)
+    broker.wait(100)
+    data = [PartitionProduceData(index, batch()) for index in range(1001)]
+    body = ProduceRequest(None, acks, 1000, [TopicProduceData("wide", partition_data=data)])
+    assert broker.ask("produce", body, 9, token="wide") is None
+    assert broker.produce("wide", batch(), index=999, acks=1) is None
+    partitions = broker.replicas.of_topic("wide")
+    while not partitions[0].log_end_offset:
+        broker.wait(1)
+    assert sum(partition.log_end_offset for partition in partitions) < 400
+    return broker
+
+
+@pytest.mark.parametrize("acks", [1, -1])
+@pytest.mark.parametrize("configs", [{}, {"flush_messages": 1}])
+def test_wide_request_is_appended_in_slices_and_not_overtaken(acks, configs):
+    broker = begin_wide_request(acks, **configs)
+    broker.wait(100)
+    answers = {token: answer.responses[0].partition_responses for token, answer in broker.answers()}
+    expected = [(index, 0, 0) for index in range(1000)] + [(1000, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1)]
+    assert [(one.index, one.error_code, one.base_offset) for one in answers["wide"]] == expected
+    assert answers["produce"][0].base_offset == 1
+
+
+def test_wide_request_is_not_acknowledged_after_its_leader_has_changed():
+    broker = begin_wide_request(-1, flush_messages=1)
+    broker.replicas.get("wide", 0).leader_epoch += 2
+    broker.wait(100)
+    first, second, *_ = dict(broker.answers())["wide"].responses[0].partition_responses
+    assert (first.error_code, second.error_code) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, 0)

@@ -1,6 +1,6 @@
 """Checks the batches of a large or compressed Produce request in slices, before any of them is appended.
 
-The appends themselves stay in one step, because the transaction of a batch must not end between its verification and its append.
+The appends of a transaction stay in one step, because it must not end between the verification of a batch and its append.
 """
 
 from __future__ import annotations

@@ -15,6 +15,7 @@ The max timestamp in the header of a batch is corrected. Compressed records that
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import partial
 from typing import Final, TypeAlias
 
@@ -37,9 +38,11 @@ from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.node import CONTROLLERS, Disconnect, Peer, Request
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import Appended
-from tautolog.core.partition.validation import marked_transactional, marked_zstd
+from tautolog.core.partition.validation import Checked, marked_transactional, marked_zstd
 from tautolog.core.quotas import PRODUCED
 from tautolog.core.services import Services
+from tautolog.core.slices import BUDGET, FILE, Work
+from tautolog.core.timers import Action
 from tautolog.core.transactions.verification import Errors
 
 KEY = 0
@@ -52,6 +55,9 @@ ADMIN_CLIENT_ID: Final = "__admin_client"
 _ZSTD_SINCE: Final = 7
 _LEADER_SINCE: Final = 10
 _IDS_SINCE: Final = 13
+_WIDE: Final = 512
+"""A request with more batches is appended in slices, `_AT_ONCE` at a time."""
+_AT_ONCE: Final = 32
 ALL: Final = -1
 _NO_LEADER: Final = LeaderIdAndEpoch()
 
@@ -66,8 +72,11 @@ def handle(broker: Services, peer: Peer, request: Request) -> ProduceResponse | 
         results = None
     else:
         results = []
-        later = partial(_verify, broker, peer, request, results)
-        if not turns.now_or_later(peer, partial(checking_all, broker, body, results), later):
+        begin = partial(checking_all, broker, body, results)
+        later: Action | None = partial(_verify, broker, peer, request, results)
+        if body.transactional_id is None and sum(len(topic.partition_data) for topic in body.topic_data) > _WIDE:
+            begin, later = partial(_appending, broker, peer, request, results), None
+        if not turns.now_or_later(peer, begin, later):
             copy_records(body)
             return None
     if body.transactional_id is None:
@@ -94,10 +103,59 @@ def _verify(broker: Services, peer: Peer, request: Request, results: Results | N
 def _append(
     broker: Services, peer: Peer, request: Request, outside: Errors, results: Results | None
 ) -> ProduceResponse | None:
-    """Append the records, except those outside of their transaction."""
+    """Append the records, except those outside of their transaction. Return the answer, unless it has to wait."""
     body = request.body
     assert isinstance(body, ProduceRequest)
-    whole = _refusal_of_all(body)
+    checks = None if results is None else iter(results)
+    topics, late, touched, refused = _store(broker, request, body.topic_data, _refusal_of_all(body), outside, checks)
+    response = _conclude(broker, peer, request, topics, late, refused=refused)
+    for partition in touched:
+        partition.announce()
+    return response
+
+
+def _appending(broker: Services, peer: Peer, request: Request, results: Results) -> Work:
+    """Check, append and answer a request with very many batches and without a transaction."""
+    body = request.body
+    assert isinstance(body, ProduceRequest)
+    yield from checking_all(broker, body, results)
+    yield BUDGET + 1  # `Turns` does not begin the work again after this, and earlier requests append first
+    whole, checks, refused = _refusal_of_all(body), iter(results), False
+    topics: list[TopicProduceResponse] = []
+    waiting: list[tuple[_Late, int]] = []
+    for topic in body.topic_data:
+        topics.append(TopicProduceResponse(topic.name, topic.topic_id, []))
+        for first in range(0, len(topic.partition_data), _AT_ONCE):
+            part = TopicProduceData(topic.name, topic.topic_id, topic.partition_data[first : first + _AT_ONCE])
+            (answers,), late, touched, any_refused = _store(broker, request, [part], whole, {}, checks)
+            topics[-1].partition_responses += answers.partition_responses
+            waiting += [(one, one[0].leader_epoch) for one in late]
+            refused |= any_refused
+            for partition in touched:
+                partition.announce()
+            yield len(part.partition_data) * FILE // 2
+    late = []
+    for (partition, end_offset, answer), leader_epoch in waiting:
+        if partition.leads and partition.leader_epoch == leader_epoch:
+            late.append((partition, end_offset, answer))
+        else:  # other records may have these offsets now
+            _refuse(answer, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    response = _conclude(broker, peer, request, topics, late, refused=refused)
+    if response is not None:
+        broker.reply(request.token, response)
+
+
+def _store(
+    broker: Services,
+    request: Request,
+    topic_data: list[TopicProduceData],
+    whole: ErrorCode,
+    outside: Errors,
+    checks: Iterator[Checked | None] | None,
+) -> tuple[list[TopicProduceResponse], list[_Late], list[Partition], bool]:
+    """Append some batches. Return their answers, those that must wait, the changed partitions, and whether any was refused."""
+    body = request.body
+    assert isinstance(body, ProduceRequest)
     wary = bool(whole) or request.version < _ZSTD_SINCE or not -1 <= body.acks <= 1
     partitions, earlier, now = broker.replicas.partitions, broker.refused_batches, broker.now
     all_replicas = body.acks == ALL
@@ -106,8 +164,7 @@ def _append(
     late: list[_Late] = []
     topics = []
     refused = False
-    checks = None if results is None else iter(results)
-    for topic in body.topic_data:
+    for topic in topic_data:
         name, unknown = (topic.name, ErrorCode.NONE) if request.version < _IDS_SINCE else _name_of(broker, topic)
         internal = name[:2] == "__" and name in INTERNAL
         answers: list[PartitionProduceResponse] = []
@@ -146,11 +203,24 @@ def _append(
         topics.append(TopicProduceResponse(topic.name, topic.topic_id, answers))
         late += [(partition, end_offset, answers[place]) for partition, end_offset, place in uncommitted]
         uncommitted.clear()
+    return topics, late, touched, refused
+
+
+def _conclude(
+    broker: Services,
+    peer: Peer,
+    request: Request,
+    topics: list[TopicProduceResponse],
+    late: list[_Late],
+    *,
+    refused: bool,
+) -> ProduceResponse | None:
+    """Return the answer, unless it has to wait or the client wants none."""
+    body = request.body
+    assert isinstance(body, ProduceRequest)
     response = ProduceResponse(topics, _throttle_ms(broker, peer, request, body), [])
     if late:
         _wait(broker, request, response, late)
-    for partition in touched:
-        partition.announce()
     if refused and request.version >= _LEADER_SINCE:
         _name_leaders(broker, peer, response)
     if not body.acks:

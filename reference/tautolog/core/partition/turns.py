@@ -21,7 +21,7 @@ from tautolog.core.timers import Action
 class _Turn(NamedTuple):
     peer: Peer
     work: Work
-    then: Action
+    then: Action | None
 
 
 class Turns:
@@ -33,7 +33,7 @@ class Turns:
         self._line: deque[_Turn] = deque()
         self._job: Job | None = None
 
-    def now_or_later(self, peer: Peer, begin: Callable[[], Work], then: Action) -> bool:
+    def now_or_later(self, peer: Peer, begin: Callable[[], Work], then: Action | None) -> bool:
         """Do the work of `begin()` now if it is short, and return True. Otherwise return False, and call `then` when it is done.
 
         A request never overtakes an earlier one of its connection. `begin` may be called twice; then it starts from scratch.
@@ -63,12 +63,13 @@ class Turns:
             self._runtime.after(0, partial(self._end, peer, then))  # outside of this job, so that it may begin others
             yield FILE
 
-    def _end(self, peer: Peer, then: Action) -> None:
+    def _end(self, peer: Peer, then: Action | None) -> None:
         self.waiting[peer.connection] -= 1
         if not self.waiting[peer.connection]:
             del self.waiting[peer.connection]
         try:
-            then()
+            if then is not None:
+                then()
         except Exception as error:  # noqa: BLE001  # a failure ends only this request
             self._failed(peer, error)
 
