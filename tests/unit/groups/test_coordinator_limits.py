@@ -13,7 +13,8 @@ from tautolog.core.messages.offset_commit import (
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
+from tautolog.core.messages.sync_group import SyncGroupRequest
 
 
 @pytest.fixture
@@ -46,6 +47,20 @@ def test_large_partition_is_loaded_in_several_steps(world):
     assert fetched(world) == commit(world, 0) == listed == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
     assert len(list(world.wait(100))) >= 3
     assert fetched(world) == {49}
+
+
+def test_old_clients_get_errors_that_they_understand_during_a_load(world):
+    for offset in range(50):
+        commit(world, offset)
+    world.restart()
+    for version in range(1, 8):
+        (topic,) = world.ask(
+            "offset_fetch", version, OffsetFetchRequest("g", [OffsetFetchRequestTopic("t", [0])])
+        ).topics
+        assert [(part.error_code, part.committed_offset) for part in topic.partitions] == [
+            (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, -1)
+        ]
+    assert world.ask("sync_group", 3, SyncGroupRequest("g", 1, "m")).error_code == ErrorCode.REBALANCE_IN_PROGRESS
 
 
 def test_group_that_is_named_many_times_is_described_once(world):

@@ -60,18 +60,23 @@ def _answer(broker: Services, request: Request) -> OffsetFetchResponse:
 
 
 def _one_group(broker: Services, version: int, body: OffsetFetchRequest) -> OffsetFetchResponse:
+    """Unlike in Kafka, an error of the group is always in each named partition too.
+
+    aiokafka reads only these errors. It takes an answer without partitions for "no committed offset", and resets its position.
+    """
     error = broker.groups.journal.check(body.group_id)
-    if error and version >= 2:
-        return OffsetFetchResponse(error_code=error)
     if body.topics is None:
-        asked = list(broker.groups.offsets.positions(body.group_id))
+        asked = [] if error else list(broker.groups.offsets.positions(body.group_id))
     else:
         asked = [(topic.name, topic.partition_indexes) for topic in once(body.topics, _BY_NAME)]
-    response = OffsetFetchResponse()
+    response = OffsetFetchResponse(error_code=error if version >= 2 else ErrorCode.NONE)
     for name, indexes in asked:
         topic_id = _id_of(broker, name)
         parts = [
-            _partition(broker, body.group_id, name, topic_id, index, stable=body.require_stable) for index in indexes
+            OffsetFetchResponsePartitions(index, NOTHING, error_code=error)
+            if error
+            else _partition(broker, body.group_id, name, topic_id, index, stable=body.require_stable)
+            for index in indexes
         ]
         response.topics.append(
             OffsetFetchResponseTopic(
@@ -82,7 +87,7 @@ def _one_group(broker: Services, version: int, body: OffsetFetchRequest) -> Offs
                         part.committed_offset,
                         part.committed_leader_epoch,
                         part.metadata,
-                        error or part.error_code,
+                        part.error_code,
                     )
                     for part in parts
                 ],
