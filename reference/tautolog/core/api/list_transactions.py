@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Generator, Sequence
 from typing import cast
 
+from tautolog.core.api._repeats import once
+from tautolog.core.api._sliced import in_slices
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups import patterns
 from tautolog.core.messages.list_transactions import (
@@ -14,45 +16,49 @@ from tautolog.core.messages.list_transactions import (
 )
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.core.slices import RECORD, Work
 from tautolog.core.transactions.transaction import State, Transaction
 
 KEY = 66
 VERSIONS = (0, 2)
 
 
-def handle(broker: Services, peer: Peer, request: Request) -> ListTransactionsResponse:  # noqa: ARG001  # every handler is called alike
+def handle(broker: Services, peer: Peer, request: Request) -> None:
     """List the transactions that pass all filters."""
-    body = cast("ListTransactionsRequest", request.body)
-    transactions = broker.transactions
-    if transactions.journal.unread:
+
+    def work() -> Work:
+        answer = yield from _listing(broker, cast("ListTransactionsRequest", request.body))
+        broker.reply(request.token, answer)
+
+    in_slices(broker, peer, "ListTransactions", work())
+
+
+def _listing(broker: Services, body: ListTransactionsRequest) -> Generator[int, None, ListTransactionsResponse]:
+    coordinator = broker.transactions
+    if coordinator.journal.unread:
         return ListTransactionsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
-    names: Iterable[str] = transactions.transactions
+    known = dict(coordinator.transactions)
+    names: Sequence[str] = list(known)
     if body.transactional_id_pattern:
         try:
             patterns.check(body.transactional_id_pattern)
+            names = yield from patterns.searching(body.transactional_id_pattern, names)
         except patterns.BadPattern:
             return ListTransactionsResponse(error_code=ErrorCode.INVALID_REGULAR_EXPRESSION)
-        names = patterns.matching(body.transactional_id_pattern, names)
     titles = {state.title for state in State}
-    unknown = [title for title in body.state_filters if title not in titles]
-
-    def wanted(found: Transaction) -> bool:
-        return (
-            (not body.state_filters or found.state.title in body.state_filters)
-            and (not body.producer_id_filters or found.producer_id in body.producer_id_filters)
+    states, producer_ids = set(body.state_filters), set(body.producer_id_filters)
+    answer = ListTransactionsResponse(0, ErrorCode.NONE, [one for one in once(body.state_filters) if one not in titles])
+    for name in names:
+        found = known[name]
+        if (
+            (not states or found.state.title in states)
+            and (not producer_ids or found.producer_id in producer_ids)
             and (body.duration_filter < 0 or _age_ms(found, broker.now.wall_ms) > body.duration_filter)
-        )
-
-    return ListTransactionsResponse(
-        0,
-        ErrorCode.NONE,
-        unknown,
-        [
-            TransactionState(found.transactional_id, found.producer_id, found.state.title)
-            for found in map(transactions.transactions.__getitem__, names)
-            if wanted(found)
-        ],
-    )
+            and coordinator.journal.check(name) is not ErrorCode.NOT_COORDINATOR
+        ):
+            answer.transaction_states.append(TransactionState(name, found.producer_id, found.state.title))
+        yield RECORD
+    return answer
 
 
 def _age_ms(found: Transaction, now_ms: int) -> int:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Mapping
 from itertools import islice
 from typing import Final, TypeAlias
 
-from tautolog.core.groups.consumer_member import Place
+from tautolog.core.groups.consumer_member import Place, by_topic
 
 Readers: TypeAlias = Mapping[str, frozenset[bytes]]
 """The topics that each member reads, by id. The order of the members is important for `assign_ranges`."""
@@ -26,6 +26,15 @@ Target: TypeAlias = Mapping[str, frozenset[Place]]
 """The partitions of each member."""
 
 
+def _by_topic(readers: Readers) -> dict[bytes, list[str]]:
+    """Return the members that read each topic, in their order. The topics are sorted."""
+    members: dict[bytes, list[str]] = {}
+    for member, topics in readers.items():
+        for topic in topics:
+            members.setdefault(topic, []).append(member)
+    return dict(sorted(members.items()))
+
+
 def assign_ranges(readers: Readers, sizes: Sizes, before: Target) -> Target:  # noqa: ARG001  # all assignors are called alike
     """Divide the partitions of each topic into ranges. The first members get one partition more.
 
@@ -34,8 +43,8 @@ def assign_ranges(readers: Readers, sizes: Sizes, before: Target) -> Target:  # 
     {'a': [(b't', 0), (b't', 1)], 'b': [(b't', 2)]}
     """
     target: dict[str, list[Place]] = {member: [] for member in readers}
-    for topic, size in sizes.items():
-        members = [member for member, topics in readers.items() if topic in topics]
+    for topic, members in _by_topic(readers).items():
+        size = sizes.get(topic, 0)
         indexes = iter(range(size))
         for number, member in enumerate(members):
             share = size // len(members) + (number < size % len(members))
@@ -80,43 +89,55 @@ def _same_topics(readers: Readers, sizes: Sizes, before: Target) -> Target:
 
 def _different_topics(readers: Readers, sizes: Sizes, before: Target) -> Target:
     """Members read different topics. Give free partitions to the members with the fewest, and then move some to such members."""
-    able = {topic: [member for member, topics in readers.items() if topic in topics] for topic in sorted(sizes)}
-    target: dict[str, set[Place]] = {
-        member: {
-            (topic, index) for topic, index in before.get(member, ()) if topic in topics and index < sizes.get(topic, 0)
-        }
-        for member, topics in readers.items()
-    }
-    taken = {place for places in target.values() for place in places}
+    able = {topic: members for topic, members in _by_topic(readers).items() if topic in sizes}
+    held: dict[bytes, dict[str, list[int]]] = {topic: {member: [] for member in able[topic]} for topic in able}
+    loads = dict.fromkeys(readers, 0)
+    taken: set[Place] = set()  # after a crash between two batches, `before` can have a partition twice
+    for member, topics in readers.items():
+        for topic, index in sorted(before.get(member, ())):
+            if topic in topics and 0 <= index < sizes.get(topic, 0) and (topic, index) not in taken:
+                taken.add((topic, index))
+                held[topic][member].append(index)
+                loads[member] += 1
     for topic, members in sorted(able.items(), key=lambda item: len(item[1])):
-        queue = [(len(target[member]), member) for member in members]
+        queue = [(loads[member], member) for member in members]
         heapq.heapify(queue)
         for index in range(sizes[topic]):
-            if queue and (topic, index) not in taken:
-                load, member = queue[0]
-                target[member].add((topic, index))
-                heapq.heapreplace(queue, (load + 1, member))
-    while any(_level(topic, members, target) for topic, members in able.items()):
+            if (topic, index) not in taken:
+                _, member = queue[0]
+                held[topic][member].append(index)
+                loads[member] += 1
+                heapq.heapreplace(queue, (loads[member], member))
+    while sum(_level(here, loads) for here in held.values()):
         pass
+    target: dict[str, list[Place]] = {member: [] for member in readers}
+    for topic, here in held.items():
+        for member, indexes in here.items():
+            target[member] += [(topic, index) for index in indexes]
     return {member: frozenset(places) for member, places in target.items()}
 
 
-def _level(topic: bytes, members: list[str], target: dict[str, set[Place]]) -> bool:
-    """Move partitions of one topic to members with at least two partitions less. Return whether any was moved."""
-    here = {member: sorted(place for place in target[member] if place[0] == topic) for member in members}
-    moved = False
-    while True:
-        most = max((member for member in members if here[member]), key=lambda member: len(target[member]), default=None)
-        if most is None:
-            return moved
-        least = min(members, key=lambda member: len(target[member]))
-        if len(target[most]) - len(target[least]) < 2:
-            return moved
-        place = here[most].pop()
-        here[least].append(place)
-        target[most].remove(place)
-        target[least].add(place)
-        moved = True
+def _level(here: dict[str, list[int]], loads: dict[str, int]) -> int:
+    """Move partitions of one topic to members with at least two partitions less. Return how many were moved.
+
+    A move updates each member only in its own queue. The caller repeats this until nothing moves, and so sees what that has missed.
+    """
+    givers = [(-loads[member], member) for member, indexes in here.items() if indexes]
+    takers = [(loads[member], member) for member in here]
+    heapq.heapify(givers)
+    heapq.heapify(takers)
+    moved = 0
+    while givers and loads[most := givers[0][1]] - loads[least := takers[0][1]] >= 2:
+        here[least].append(here[most].pop())
+        loads[most] -= 1
+        loads[least] += 1
+        heapq.heapreplace(takers, (loads[least], least))
+        if here[most]:
+            heapq.heapreplace(givers, (-loads[most], most))
+        else:
+            heapq.heappop(givers)
+        moved += 1
+    return moved
 
 
 def assign_shared(readers: Readers, places: Collection[Place], before: Target) -> Target:
@@ -134,9 +155,11 @@ def assign_shared(readers: Readers, places: Collection[Place], before: Target) -
         topics = next(iter(readers.values()))
         _share(list(readers), sorted(place for place in places if place[0] in topics), before, target)
     else:
-        for topic in sorted({topic for topic, _ in places}):
-            members = [member for member, topics in readers.items() if topic in topics]
-            _share(members, sorted(place for place in places if place[0] == topic), before, target)
+        indexes = by_topic(places)
+        had = {member: by_topic(before.get(member, ())) for member in readers}
+        for topic, members in _by_topic(readers).items():
+            here = {member: frozenset((topic, index) for index in had[member].get(topic, ())) for member in members}
+            _share(members, [(topic, index) for index in indexes.get(topic, ())], here, target)
     return {member: frozenset(given) for member, given in target.items()}
 
 

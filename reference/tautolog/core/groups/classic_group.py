@@ -55,6 +55,7 @@ class ClassicGroup(Group):
     """
 
     __slots__ = (
+        "_awaited",
         "generation",
         "grew",
         "initial",
@@ -91,6 +92,7 @@ class ClassicGroup(Group):
         self.grew = False  # a member has joined during the initial delay
         self.join_timer: Timer | None = None
         self.sync_timer: Timer | None = None
+        self._awaited: list[str] = []  # the members that had not joined at the last look at all of them
 
     # -- states and generations
 
@@ -226,8 +228,16 @@ class ClassicGroup(Group):
         return sum(other.join is not None for other in self.members.values()) < max_size
 
     def all_joined(self) -> bool:
-        """Return whether all members and all clients with a new member id have joined."""
-        return not self.pending_joins and all(member.join is not None for member in self.members.values())
+        """Return whether all members and all clients with a new member id have joined. Each join asks, so it seldom looks at all."""
+        if self.pending_joins:
+            return False
+        while self._awaited:
+            member = self.members.get(self._awaited[-1])
+            if member is not None and member.join is None:
+                return False
+            self._awaited.pop()
+        self._awaited = [member.member_id for member in self.members.values() if member.join is None]
+        return not self._awaited
 
     def elect_joined_leader(self) -> bool:
         """Make sure that the leader has joined. Return False if no member has joined."""

@@ -15,6 +15,7 @@ from tautolog.core.groups.consumer_member import Subscription
 from tautolog.core.groups.epoch_group import count
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import CONSUMER
+from tautolog.core.groups.searches import Search
 from tautolog.core.groups.subscription import topics_of
 from tautolog.core.messages._base import Buffer
 from tautolog.core.node import MayUse
@@ -25,7 +26,7 @@ from tautolog.core.records.record import Pair
 class ConsumerGroup(ExclusiveGroup):
     """One group. `without` are the protections that a simulation has switched off."""
 
-    __slots__ = ("matches", "may_use", "patterns")
+    __slots__ = ("matches", "may_use", "patterns", "searches")
 
     type: ClassVar = CONSUMER
     records: ClassVar = consumer_records
@@ -38,6 +39,7 @@ class ConsumerGroup(ExclusiveGroup):
         """The topics of each regular expression."""
         self.may_use: dict[str, MayUse | None] = {}
         """For each regular expression, the permissions of the last member with it. They are not stored."""
+        self.searches: dict[str, Search] = {}
 
     # -- questions
 

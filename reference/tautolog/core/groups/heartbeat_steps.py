@@ -5,7 +5,8 @@
    many members that join together need only a few assignments.
 3. The member moves one step towards its target.
 
-All changes of one heartbeat are written as one batch. If this fails, they are undone and the member tries again.
+All changes of one heartbeat are written as one batch. If this fails, they are undone and the member tries again. A large target assignment
+takes several batches. The assignment epoch comes after the targets, so a coordinator that finds only some of them computes all again.
 """
 
 from __future__ import annotations
@@ -140,7 +141,7 @@ class HeartbeatSteps(ABC, Generic[G]):
         self.check_topics(group, changed=True)
         if not group.members:  # the next member gets its partitions at once
             group.set_assignment_epoch(group.epoch, 0)
-        return self._journal.write(group.group_id, group.unwritten)
+        return self._journal.write_split(group.group_id, group.unwritten)
 
     def expect(self, group: G, member_id: str) -> None:
         """Expect the next request of a member within its session timeout."""
@@ -186,7 +187,10 @@ class HeartbeatSteps(ABC, Generic[G]):
     def _write(self, group: G) -> None:
         """Write all changes. If this fails, undo them and raise `Refused`."""
         if group.unwritten:
-            error = self._journal.write(group.group_id, group.unwritten)
+            # A part of a converted group would lack members that still have their partitions.
+            converts = self._groups.get(group.group_id, group) is not group and len(group.members) > 1
+            write = self._journal.write if converts else self._journal.write_split
+            error = write(group.group_id, group.unwritten)
             if error:
                 self._undo(group)
                 raise Refused(error)

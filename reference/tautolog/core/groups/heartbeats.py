@@ -27,6 +27,7 @@ from tautolog.core.groups.exclusive_steps import ExclusiveSteps, identity, inval
 from tautolog.core.groups.heartbeat_steps import JOINING, Configs, Refused
 from tautolog.core.groups.rebalances import Rebalances
 from tautolog.core.groups.records import group_key, group_value, too_long
+from tautolog.core.groups.searches import Search
 from tautolog.core.groups.sessions import Sessions
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import TOO_LARGE, Journal
@@ -35,7 +36,7 @@ from tautolog.core.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,
 )
-from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import MayUse, Peer, Request
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.runtime import Runtime
@@ -63,6 +64,7 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
     ) -> None:
         super().__init__(runtime, metadata, config, groups, journal, rebalances)
         self._checks_permissions = bool(config.get_str("authorizer.class.name"))
+        self._topics_version = self._topic_count = 0  # the version increases when a topic is created or deleted
         self.steps = Sessions(runtime, self._expired)
         """The time in which classic members must send their next JoinGroup or SyncGroup."""
 
@@ -164,6 +166,8 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
         wanted = set(group.patterns)
         postponed = wanted - group.matches.keys() if changed else set()
         group.may_use = {pattern: may_use for pattern, may_use in group.may_use.items() if pattern in wanted}
+        for pattern in group.searches.keys() - wanted:
+            group.searches.pop(pattern).cancel()
         # without the library, the group keeps the topics that another broker has found
         for pattern in sorted((wanted | group.matches.keys()) - postponed) if patterns.AVAILABLE else ():
             matches = self._matching(group, pattern) if pattern in wanted else None
@@ -171,14 +175,31 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
                 group.set_matches(pattern, matches, self._runtime.now.wall_ms)
                 changed = True  # the hash of the topics stays the same if other members read them already
         super().check_topics(group, changed=changed)
-        if postponed:
+        if postponed or any(search.version != self._topics_version for search in group.searches.values()):
             self._checked.discard(group.group_id)
 
     def _matching(self, group: ConsumerGroup, pattern: str) -> tuple[str, ...] | None:
         """Return the matching topics that the last member with this expression may see."""
         if self._checks_permissions and pattern not in group.may_use:
             return group.matches.get(pattern)  # the group has moved to this broker, and no such member has come yet
-        return tuple(filter(group.may_use.get(pattern), patterns.matching(pattern, self._metadata.image.topics)))
+        search = group.searches.setdefault(pattern, Search(pattern))
+        search.update(self._runtime.slices, self._metadata.image.topics, self._topics_version)
+        if search.found is None:
+            return group.matches.get(pattern)
+        return tuple(filter(group.may_use.get(pattern), search.found))
+
+    def changed(self, changes: Changes) -> None:
+        """See `HeartbeatSteps.changed`. Only new and deleted topics need new searches."""
+        super().changed(changes)
+        count = len(self._metadata.image.topics)
+        if changes.deleted or count != self._topic_count:
+            self._topics_version, self._topic_count = self._topics_version + 1, count
+
+    def unloaded(self, group: ConsumerGroup) -> None:
+        """See `HeartbeatSteps.unloaded`."""
+        super().unloaded(group)
+        for search in group.searches.values():
+            search.cancel()
 
     # -- step 2: the target assignment
 

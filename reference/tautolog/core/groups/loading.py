@@ -51,7 +51,9 @@ class Loading:
             found = self._decode(replay.offsets[raw], raw, value)
             if found is not None:
                 self._add_offset(raw, *found)
-            yield 2 * RECORD + len(value) // 8
+                yield 2 * RECORD + len(value) // 8
+            else:
+                yield 5 * RECORD + len(value) // 2  # a group decodes each partition, and indexes it
         for producer_id, records in replay.open.items():
             for log_offset, key, pending in records:
                 if key is not None and pending is not None and not replay.replaced(log_offset, key):

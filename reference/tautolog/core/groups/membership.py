@@ -18,7 +18,7 @@ from tautolog.core.groups.members import Parked
 from tautolog.core.groups.rebalances import Rebalances
 from tautolog.core.groups.records import group_key, group_value
 from tautolog.core.groups.table import Groups
-from tautolog.core.journal import Journal
+from tautolog.core.journal import TOO_LARGE, Journal
 from tautolog.core.messages.heartbeat import HeartbeatRequest
 from tautolog.core.messages.leave_group import LeaveGroupResponse, MemberIdentity, MemberResponse
 from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupResponse
@@ -55,6 +55,8 @@ class Membership:
             return self._classic_members.sync(mixed, body)
         group = self._groups.classic(body.group_id)
         error = self._check(body.group_id, group, body.member_id, body.group_instance_id, body.generation_id)
+        if error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
+            error = ErrorCode.REBALANCE_IN_PROGRESS  # as in Kafka: clients treat the other error as fatal here
         if error or group is None:
             return sync_refused(error)
         if body.protocol_type not in {None, group.protocol_type} or body.protocol_name not in {
@@ -79,6 +81,8 @@ class Membership:
         assignments = {given.member_id: bytes(given.assignment) for given in body.assignments}
         key, value = group_key(group.group_id), group_value(group, assignments)
         error = self._journal.write(group.group_id, [(key, value)])
+        if error is TOO_LARGE:  # it is one record, so it cannot be split
+            self._rebalances.prepare(group, error)
         if error:
             return sync_refused(error)
         leader = group.members[body.member_id]

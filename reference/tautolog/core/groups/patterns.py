@@ -1,14 +1,17 @@
 """Regular expressions of clients, in the syntax of RE2 as in Kafka.
 
 RE2 needs a time that is linear in the length of a name, and limited memory. So no expression of a client can stop the broker, as
-one can with Python's `re`. The library is optional: without it, the broker refuses expressions.
+one can with Python's `re`. Many names are compared in slices. The library is optional: without it, the broker refuses expressions.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Generator, Iterable
 from functools import lru_cache
 from typing import Any, Final
+
+from tautolog.core.backlog import at_once
+from tautolog.core.slices import RECORD
 
 try:
     import re2
@@ -22,6 +25,9 @@ MOST_INSTRUCTIONS: Final = 20_000
 """The largest compiled expression. The time for each character of a name grows with this size."""
 MOST_UNICODE_CLASSES: Final = 64
 """RE2 needs long to parse each of them, before it looks at the size."""
+MOST_STEPS: Final = 10_000_000
+"""The limit for the instructions times the bytes of one name, which cannot be compared in slices. No topic name reaches it."""
+_STEPS_IN_A_UNIT: Final = 100
 
 
 class BadPattern(ValueError):  # noqa: N818  # what the client sent, not a mistake of the caller
@@ -54,11 +60,24 @@ def check(pattern: str) -> None:
 
 def matching(pattern: str, names: Iterable[str]) -> tuple[str, ...]:
     """Return the names that match as a whole, sorted. An expression that only another broker has accepted matches nothing."""
+    return at_once(searching(pattern, names))
+
+
+def searching(pattern: str, names: Iterable[str]) -> Generator[int, None, tuple[str, ...]]:
+    """The same as `matching`, in slices. Raises `BadPattern` if a name is too long for this expression."""
     try:
         compiled = _compiled(pattern)
     except re2.error:
         return ()
-    return tuple(sorted(name for name in names if compiled.fullmatch(name)))
+    found, size = [], compiled.programsize
+    for name in list(names):
+        steps = size * len(name.encode())
+        if steps > MOST_STEPS:
+            raise BadPattern("The regular expression is too large for such long names.")
+        if compiled.fullmatch(name):
+            found.append(name)
+        yield RECORD // 2 + steps // _STEPS_IN_A_UNIT
+    return tuple(sorted(found))
 
 
 def _text(error: Exception) -> str:

@@ -15,6 +15,13 @@ _INT32: Final = Struct(">i")
 _INT64: Final = Struct(">q")
 
 
+def answerable(text: str | None) -> str | None:
+    """Return a stored string. Raises `RecordsError` if no answer could have it."""
+    if text is not None and len(text.encode()) > _LONGEST:
+        raise RecordsError("a string is too long for an answer")
+    return text
+
+
 class Reader:
     """Reads the fields of a key or value in order. Raises `RecordsError` at the end of the data."""
 
@@ -64,9 +71,7 @@ class Reader:
         """Read a string or None."""
         if self.flexible:
             text, self.position = read_compact_string(self.raw, self.position)
-            if text is not None and len(text.encode()) > _LONGEST:
-                raise RecordsError("a string is too long for an answer")
-            return text
+            return answerable(text)
         length = self.int16()
         if length < 0:
             return None

@@ -53,14 +53,14 @@ class Rebalances:
         else:
             self.complete_if_joined(group)
 
-    def prepare(self, group: ClassicGroup) -> None:
-        """Start a rebalance: all members must join again."""
+    def prepare(self, group: ClassicGroup, error: ErrorCode = ErrorCode.REBALANCE_IN_PROGRESS) -> None:
+        """Start a rebalance: all members must join again. Those that wait for their assignment get `error`."""
         group.leader_id = group.leader_id or next(iter(group.members), None)  # a converted group has none yet
         if group.state is GroupState.COMPLETING_REBALANCE:
             for member in group.members.values():
                 member.assignment = b""
                 if member.sync is not None:  # a waiting member had no session timeout; now it has one again
-                    self.answer_sync(member, sync_refused(ErrorCode.REBALANCE_IN_PROGRESS))
+                    self.answer_sync(member, sync_refused(error))
                     self.expect(group, member, member.session_timeout_ms)
         group.pending_syncs.clear()
         _cancel_sync(group)

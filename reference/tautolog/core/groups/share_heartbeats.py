@@ -16,6 +16,7 @@ from collections.abc import Set as AbstractSet
 from functools import partial
 from typing import Final, cast
 
+from tautolog.core.backlog import Attempt, Backlog
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.assignors import Readers, Target, assign_shared
@@ -35,7 +36,9 @@ from tautolog.core.messages.share_group_heartbeat import (
 )
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import Peer, Request
+from tautolog.core.partitioned import unlink
 from tautolog.core.runtime import Runtime
+from tautolog.core.slices import ENTRY, RECORD
 
 NO_OFFSET: Final = -1
 """`share.auto.offset.reset` chooses the start offset."""
@@ -60,6 +63,8 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
         super().__init__(runtime, metadata, config, groups, journal)
         self._states = states
         self._asked: dict[ShareGroup, set[Place]] = {}  # partitions whose initialization has no answer yet
+        self._groups_of: dict[bytes, dict[str, None]] = {}  # by topic id
+        self._orphans = Backlog(runtime, "the removal of share-partitions", self._remove_orphans, journal.reload)
 
     # -- requests
 
@@ -127,6 +132,7 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
             group.set_partitions(group.partitions.initialize(missing, self._names(missing)))
         self._write(group)
         if missing:
+            self._link(group)
             self._initialize(group, dict.fromkeys(sorted(missing), NO_OFFSET), _nothing)
         self.expect(group, member_id)
         current = group.assignments[member_id]
@@ -215,22 +221,54 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
     def set_partitions(self, group: ShareGroup, partitions: SharePartitions) -> ErrorCode:
         """Change the share-partitions of a group, unless the log cannot be written now."""
         self._checked.discard(group.group_id)
+        before = group.partitions
         group.set_partitions(partitions)
-        error = self._journal.write(group.group_id, group.unwritten)
+        error = self._journal.write_split(group.group_id, group.unwritten)
         if error:
             group.undo()
         else:
             group.written()
             self._groups[group.group_id] = group
+            self._unlink(group, before)
+            self._link(group)
         return error
+
+    # -- deleted topics
+
+    def _link(self, group: ShareGroup) -> None:
+        for topic_id in group.partitions.names:
+            self._groups_of.setdefault(topic_id, {})[group.group_id] = None
+
+    def _unlink(self, group: ShareGroup, partitions: SharePartitions) -> None:
+        for topic_id in partitions.names:
+            unlink(self._groups_of, topic_id, group.group_id)
+
+    def loaded(self, group: ShareGroup) -> None:
+        """See `HeartbeatSteps.loaded`. The last coordinator may have left the partitions of deleted topics."""
+        super().loaded(group)
+        self._link(group)
+        if self._gone(group):
+            self._orphans.add_later(group.group_id)
+
+    def unloaded(self, group: ShareGroup) -> None:
+        """See `HeartbeatSteps.unloaded`."""
+        super().unloaded(group)
+        self._unlink(group, group.partitions)
 
     def changed(self, changes: Changes) -> None:
         """See `HeartbeatSteps.changed`. Also forget the partitions of deleted topics."""
         super().changed(changes)
-        gone = {topic.topic_id for topic in changes.deleted}
-        for group in list(self._groups.values()) if gone else ():
-            if isinstance(group, ShareGroup) and gone & group.partitions.names.keys():
-                self.set_partitions(group, group.partitions.without(gone))
+        self._orphans.add(name for topic in changes.deleted for name in self._groups_of.get(topic.topic_id, ()))
+
+    def _gone(self, group: ShareGroup) -> set[bytes]:
+        return {topic_id for topic_id in group.partitions.names if topic_id not in self._metadata.image.by_id}
+
+    def _remove_orphans(self, group_id: str) -> Attempt:
+        group, error = self._groups.share(group_id), ErrorCode.NONE
+        if group is not None and (gone := self._gone(group)):
+            error = self.set_partitions(group, group.partitions.without(gone))
+            yield 10 * RECORD + ENTRY * len(group.partitions.initialized)
+        return error
 
 
 def _nothing(_: Errors) -> None:

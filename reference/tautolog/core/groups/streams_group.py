@@ -14,7 +14,7 @@ from functools import partial
 from typing import ClassVar, Final
 
 from tautolog.core.groups import streams_records
-from tautolog.core.groups.consumer_member import Assignment, Place
+from tautolog.core.groups.consumer_member import Assignment, Place, Subscription
 from tautolog.core.groups.consumer_records import ConsumerKey, Kind
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.streams_tasks import ACTIVE, STANDBY, in_role, task
@@ -22,6 +22,7 @@ from tautolog.core.groups.streams_topology import Configured, inputs, required
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.streams_group_heartbeat import TaskOffset, Topology
 from tautolog.core.messages.streams_group_topology_description_update import TopologyDescription
+from tautolog.core.partitioned import unlink
 from tautolog.core.protections import Protection
 
 NO_TOPOLOGY: Final = Topology()
@@ -37,6 +38,8 @@ class StreamsGroup(ExclusiveGroup):
         super().__init__(group_id, without)
         self.topology = NO_TOPOLOGY
         self.configured = Configured()
+        self.threads: dict[str, dict[str, None]] = {}
+        """The members of each process."""
         self.creating = False
         """Whether a request for its internal topics waits for the controller."""
         self.creation_error = ""
@@ -81,6 +84,14 @@ class StreamsGroup(ExclusiveGroup):
         self.topology = topology
         self.unwritten.append(streams_records.topology_record(self.group_id, topology))
 
+    def set_member(self, member_id: str, member: Subscription | None) -> None:
+        """See `EpochGroup.set_member`."""
+        if member_id in self.members:
+            unlink(self.threads, self.members[member_id].process.process_id, member_id)
+        super().set_member(member_id, member)
+        if member is not None:
+            self.threads.setdefault(member.process.process_id, {})[member_id] = None
+
     def learn(self, key: ConsumerKey, raw: Buffer) -> None:
         """See `EpochGroup.learn`."""
         if key.kind is Kind.TOPOLOGY:
@@ -116,8 +127,8 @@ class StreamsGroup(ExclusiveGroup):
         process_id = self.members[member_id].process.process_id
         return not any(
             in_role(place, role) in places
-            for other, current in self.assignments.items()
-            if other != member_id and self.members[other].process.process_id == process_id
+            for other in self.threads[process_id]
+            if other != member_id and (current := self.assignments.get(other)) is not None
             for places in (current.assigned, current.revoking)
             for role in (ACTIVE, STANDBY)
         )

@@ -19,13 +19,13 @@ from typing import Any, Final, NamedTuple
 from tautolog.core.groups import consumer_records, streams_topology
 from tautolog.core.groups.consumer_member import Assignment, MemberState, Place, Process, Subscription
 from tautolog.core.groups.consumer_records import ConsumerKey, Kind, encode_key
-from tautolog.core.groups.reader import Reader
+from tautolog.core.groups.reader import Reader, answerable
 from tautolog.core.groups.streams_tasks import ACTIVE, STANDBY, by_subtopology, task, tasks_in
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.streams_group_heartbeat import CopartitionGroup, KeyValue, Subtopology, TopicInfo, Topology
 from tautolog.core.records import fields
 from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.fields import INT8, INT16, INT32, INT32S, INT64, NULLABLE_STRING, STRING, UINT16, Layout
+from tautolog.core.records.fields import INT8, INT16, INT32, INT32S, INT64, UINT16, Layout
 from tautolog.core.records.record import Pair
 
 _VERSION: Final = b"\0\0"
@@ -63,6 +63,20 @@ def _list(item: fields.Kind) -> fields.Kind:
     return fields.Kind(nullable.write, read)
 
 
+def _short(kind: fields.Kind) -> fields.Kind:
+    """A string that fits into an answer."""
+
+    def read(buffer: Buffer, position: int) -> tuple[Any, int]:
+        text, position = kind.read(buffer, position)
+        return answerable(text), position
+
+    return fields.Kind(kind.write, read)
+
+
+_STRING: Final = _short(fields.STRING)
+_NULLABLE_STRING: Final = _short(fields.NULLABLE_STRING)
+
+
 def _write_endpoint(out: bytearray, endpoint: tuple[str, int] | None) -> None:
     INT8.write(out, -1 if endpoint is None else 1)
     if endpoint is not None:
@@ -77,13 +91,13 @@ def _read_endpoint(buffer: Buffer, position: int) -> tuple[tuple[str, int] | Non
     return (endpoint.host, endpoint.port), position
 
 
-_ENDPOINT: Final = Layout(SimpleNamespace, {"host": STRING, "port": UINT16})
-_PAIRS: Final = _list(Layout(KeyValue, {"key": STRING, "value": STRING}).kind)
+_ENDPOINT: Final = Layout(SimpleNamespace, {"host": _STRING, "port": UINT16})
+_PAIRS: Final = _list(Layout(KeyValue, {"key": _STRING, "value": _STRING}).kind)
 _TASKS: Final = _list(
-    Layout(_TaskIds, {"subtopology_id": STRING, "partitions": _list(INT32)}, {0: ("epochs", INT32S)}).kind
+    Layout(_TaskIds, {"subtopology_id": _STRING, "partitions": _list(INT32)}, {0: ("epochs", INT32S)}).kind
 )
 _TOPIC: Final = Layout(
-    TopicInfo, {"name": STRING, "partitions": INT32, "replication_factor": INT16, "topic_configs": _PAIRS}
+    TopicInfo, {"name": _STRING, "partitions": INT32, "replication_factor": INT16, "topic_configs": _PAIRS}
 )
 _COPARTITION: Final = Layout(
     CopartitionGroup, dict.fromkeys(["source_topics", "source_topic_regex", "repartition_source_topics"], _list(INT16))
@@ -91,11 +105,11 @@ _COPARTITION: Final = Layout(
 _SUBTOPOLOGY: Final = Layout(
     Subtopology,
     {
-        "subtopology_id": STRING,
-        "source_topics": _list(STRING),
-        "source_topic_regex": _list(STRING),
+        "subtopology_id": _STRING,
+        "source_topics": _list(_STRING),
+        "source_topic_regex": _list(_STRING),
         "state_changelog_topics": _list(_TOPIC.kind),
-        "repartition_sink_topics": _list(STRING),
+        "repartition_sink_topics": _list(_STRING),
         "repartition_source_topics": _list(_TOPIC.kind),
         "copartition_groups": _list(_COPARTITION.kind),
     },
@@ -104,8 +118,8 @@ _TOPOLOGY: Final = Layout(Topology, {"epoch": INT32, "subtopologies": _list(_SUB
 
 # The fields of the other values, in order. The tasks are active, standby and warm-up tasks.
 _EPOCH: Final = (INT32, INT64)
-_IDENTITY: Final = (NULLABLE_STRING, NULLABLE_STRING, STRING, STRING)
-_MEMBER: Final = (*_IDENTITY, INT32, INT32, STRING, fields.Kind(_write_endpoint, _read_endpoint), _PAIRS)
+_IDENTITY: Final = (_NULLABLE_STRING, _NULLABLE_STRING, _STRING, _STRING)
+_MEMBER: Final = (*_IDENTITY, INT32, INT32, _STRING, fields.Kind(_write_endpoint, _read_endpoint), _PAIRS)
 _TARGET: Final = (_TASKS, _TASKS, _TASKS)
 _ASSIGNMENT: Final = (INT32, INT32, INT8, *_TARGET, *_TARGET)
 

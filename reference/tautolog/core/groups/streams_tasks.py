@@ -14,8 +14,10 @@ The result of the assignor depends only on its arguments:
 from __future__ import annotations
 
 import heapq
+from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from tautolog.core.groups.assignors import Target
@@ -112,17 +114,32 @@ def _add_standbys(
 ) -> None:
     standbys = min(standbys, len({one.process_id for one in members.values()}) - 1)
     copies = {place: [members[member]] for member, places in target.items() for place in places}
-    known = Counter(place for place, _ in preferred)
+    known: dict[Place, list[str]] = {}
+    for place, name in sorted(preferred):
+        known.setdefault(place, []).append(name)
     loads: Counter[str] = Counter()
     share = len(tasks) * standbys / len(members)
-    for place in sorted(tasks, key=lambda place: -known[place]) * standbys:
+
+    def rank(name: str) -> tuple[bool, int, str]:
+        return loads[name] >= share, len(target[name]), name
+
+    # Of the members with the same tags, only the first one and those that know the task can be the best.
+    ranked: dict[frozenset[tuple[str, str]], list[tuple[bool, int, str]]] = {}
+    for name, one in members.items():
+        insort(ranked.setdefault(one.tags, []), rank(name))
+    for place in sorted(tasks, key=lambda place: -len(known.get(place, ()))) * standbys:
         processes = {copy.process_id for copy in copies[place]}
         tags = {tag for copy in copies[place] for tag in copy.tags}
+        names = [name for name in known.get(place, ()) if members[name].process_id not in processes]
+        for queue in ranked.values():
+            names += islice((name for _, _, name in queue if members[name].process_id not in processes), 1)
         *_, member = min(
-            (len(one.tags & tags), loads[name] >= share, (place, name) not in preferred, len(target[name]), name)
-            for name, one in members.items()
-            if one.process_id not in processes
+            (len(members[name].tags & tags), loads[name] >= share, (place, name) not in preferred, rank(name), name)
+            for name in names
         )
+        queue = ranked[members[member].tags]
+        del queue[bisect_left(queue, rank(member))]
         target[member].append(in_role(place, STANDBY))
         copies[place].append(members[member])
         loads[member] += 1
+        insort(queue, rank(member))
