@@ -32,6 +32,8 @@ SHORT_FETCH_MS = 50
 BUSY_SECONDS, IDLE_SECONDS = 0.02, 1.0
 """The time until the next look at the partitions: while one waits for room or for a leader, and otherwise."""
 END_SECONDS = 1.0
+MANY_PARTITIONS, PAUSE_SECONDS = 20, 50e-6
+"""With more partitions than this, the reader pauses so long for each of them between two looks at their backlogs."""
 
 
 class Reader:
@@ -73,6 +75,9 @@ class Reader:
                     with contextlib.suppress(TimeoutError):
                         async with asyncio.timeout(IDLE_SECONDS if idle else BUSY_SECONDS):
                             await self._changed.wait()
+                elif len(self.sources) > MANY_PARTITIONS and any(source.backlog for source in self._to_take):
+                    # A look costs time for each partition. Without a pause, a full memory would cause one for each finished message.
+                    await asyncio.sleep(len(self.sources) * PAUSE_SECONDS)
 
     async def _take_messages(self) -> bool:
         """Let each partition with room turn a part of its backlog into jobs. Return whether one did."""
