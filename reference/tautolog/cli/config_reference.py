@@ -107,7 +107,9 @@ def _row(definition: Definition, fifth: str, prefix: str = "") -> str:
 
 
 def _values(definition: Definition) -> str:
-    rule, _, arguments = definition.check.partition(" ")
+    """A broker config without a check of its own must pass that of the topic or group config which inherits it."""
+    checks = (one.check for one in (definition, *definitions.heirs().get(definition.name, ())))
+    rule, _, arguments = next(filter(None, checks), "").partition(" ")
     if rule in {"in", "any-case", "each"} or (rule == "some" and arguments):
         return ", ".join(f"`{value}`" for value in arguments.split(","))
     words = {

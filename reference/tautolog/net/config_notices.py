@@ -19,6 +19,9 @@ if TYPE_CHECKING:
 MOST_NAMES: Final = 50
 """A line about changes names at most this number of configs, because a client can invent names."""
 
+_SHORTEST_MS: Final = {"broker.heartbeat.interval.ms": 10, "broker.session.timeout.ms": 30}
+"""Kafka accepts each value for these, so a shorter time gets only a warning. A session has at least three heartbeats."""
+
 _REPLICATION_FACTORS: Final = {
     names.OFFSETS_TOPIC: "offsets.topic.replication.factor",
     names.TRANSACTIONS_TOPIC: "transaction.state.log.replication.factor",
@@ -42,6 +45,9 @@ class Notices:
         unused = sorted(name for name in self._static if not support.has_effect(name, known.get(base_name(name))))
         if unused:
             self._warn(f"these configs have no effect in Tautolog: {', '.join(unused)}")
+        for name, least_ms in _SHORTEST_MS.items():
+            if name in self._static and (given := int(definitions.trim(self._static[name]))) < least_ms:
+                self._warn(f"{name} is {given}: below {least_ms} ms, heartbeats keep even an idle broker busy")
         self._metadata.subscribe(self._changed)
 
     def _changed(self, changes: Changes) -> None:

@@ -147,7 +147,7 @@ def base_name(name: str) -> str:
 def check_for_broker(definition: Definition, text: str) -> None:
     """Check the value of a broker config. Topics and groups must be able to inherit it. Raises `BadValue`."""
     definition.read(text)
-    for other in _heirs().get(definition.name, ()):
+    for other in heirs().get(definition.name, ()):
         try:
             other.read(text)
         except BadValue as error:
@@ -155,14 +155,14 @@ def check_for_broker(definition: Definition, text: str) -> None:
 
 
 @cache
-def _heirs() -> Mapping[str, list[Definition]]:
+def heirs() -> Mapping[str, list[Definition]]:
     """The topic and group configs that inherit the value of each broker config as it is, without another unit."""
-    heirs: dict[str, list[Definition]] = {}
+    found: dict[str, list[Definition]] = {}
     for heir in (*topic().values(), *group().values()):
         for name in heir.synonyms:
             if broker()[name].type == heir.type:
-                heirs.setdefault(name, []).append(heir)
-    return heirs
+                found.setdefault(name, []).append(heir)
+    return found
 
 
 def trim(text: str) -> str:
