@@ -19,8 +19,6 @@ NOT_LINEAR = {"share-records": {"use", "delete"}}
 LONG_STEPS = {
     "partitions": {"load"},
     "topics": {"create", "load"},
-    "producer-ids": {"load"},
-    "aborted-transactions": {"load"},
     "acls": {"create", "load"},
 }
 """Scenario -> the phases that miss the goal for the longest step."""

@@ -6,7 +6,7 @@ from support.whole_broker import WholeBroker
 from tautolog.core.errors import ErrorCode
 from tautolog.core.log.log import Log
 from tautolog.core.metadata.image import Topic
-from tautolog.core.partition.folders import folder_of
+from tautolog.core.partition.folders import Folders, folder_of
 from tautolog.core.ports import Instant, StorageError
 from tautolog.core.records.record import records
 from tautolog.sim.disk import SimDisk
@@ -141,6 +141,33 @@ class TestFolders:
         again = restarted(broker, smaller)
         assert again.storage.list("") == before
         assert ["belongs to no topic" in report for report in again.reports()] == [True, True]
+
+    def test_many_folders_without_topic_are_counted(self):
+        broker = SmallBroker()
+        broker.controller.add("orders", 25)
+        for index in range(25):
+            broker.produce("orders", batch(), index=index)
+        assert SmallBroker(broker.storage).reports()[10:] == ["15 more folders belong to no topic"]
+
+    def test_start_finishes_the_deletion_of_a_topic(self, monkeypatch):
+        def folders():
+            return [name for name in world.disk.list("") if name.startswith("orders-")]
+
+        world = WholeBroker()
+        world.controller.create_topic("orders", 3, {})
+        for partition in world.broker.replicas.of_topic("orders"):
+            partition.append(batch(), world.now(), None)
+        with monkeypatch.context() as crashed:
+            crashed.setattr(Folders, "delete", lambda *_: None)
+            world.controller.delete_topic("orders")
+        world.controller.create_topic("orders", 1, {})
+        log = (new := world.broker.replicas.get("orders", 0)).log
+        new.append(batch(), world.now(), None)
+        assert len(folders()) == 4
+        world.restart()
+        for _ in range(30):
+            world.broker.wake(world.now())
+        assert folders() == [f"{log.folder}/"]
 
     def test_folder_names_of_long_topic_names_are_short_enough(self):
         folders = {folder_of("a" * 249, bytes([number]) * 16, 10_000 + number) for number in range(3)}

@@ -3,7 +3,8 @@
 The name of a folder contains the topic id (`orders-0@FGhl8-1FQe2tXLCl1cf8Ww`). So after a crash, the folder of a deleted topic is
 not mistaken for that of a new topic with the same name.
 
-A deleted folder is renamed to a name that ends in `-delete`. Then its files are removed. Both happen in slices. Any other
+A deleted folder is renamed to a name that ends in `-delete`. Then its files are removed. Both happen in slices. If the broker was
+down or crashed before the rename, its start does it when it reads the deletion in the metadata log. Any other
 folder without a partition is reported and not changed. Folders without an id come from earlier versions. The first start renames
 them. If the partition does not exist, the new name ends in `-stray`.
 """
@@ -13,7 +14,7 @@ from __future__ import annotations
 import re
 from base64 import urlsafe_b64encode
 from collections import OrderedDict
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import Final
 
 from tautolog.core.metadata.image import Image
@@ -29,12 +30,17 @@ _OLD_NAME: Final = re.compile(r".+-\d+")
 _LONGEST_NAME: Final = 255
 """The maximum length of a name in common file systems."""
 _PAUSE_MS: Final = 10
+_MOST_NAMED: Final = 10
 
 
 def folder_of(topic: str, topic_id: bytes, index: int) -> str:
     """The name of a partition's folder. A long topic name is shortened. The id keeps the name unique."""
-    tail = f"-{index}@{urlsafe_b64encode(topic_id).decode().rstrip('=')}"
+    tail = f"-{index}@{_id_text(topic_id)}"
     return topic[: _LONGEST_NAME - len(tail) - len(DELETED)] + tail
+
+
+def _id_text(topic_id: bytes) -> str:
+    return urlsafe_b64encode(topic_id).decode().rstrip("=")
 
 
 def owned_folders(image: Image, node_id: int) -> dict[str, str]:
@@ -56,7 +62,7 @@ class Folders:
         self._deleted: OrderedDict[str, None] = OrderedDict()
         self._job: Job | None = None
 
-    def start(self, owned: Mapping[str, str]) -> None:
+    def start(self, owned: Mapping[str, str], deleted_topics: Iterable[bytes] = ()) -> None:
         """Rename old folders, and continue the deletion of others. `owned` has this node's folders, by their names without an id.
 
         Raises `StorageError`. This waits for the disk after an update from an earlier version.
@@ -64,6 +70,8 @@ class Folders:
         storage, report = self._runtime.storage, self._runtime.report
         names = dict.fromkeys(name.removesuffix("/") for name in storage.list("") if name.endswith("/"))
         known = {METADATA_FOLDER, *owned.values()}
+        deleted = set(map(_id_text, deleted_topics))
+        unknown = []
         renamed = False
         for name in names.copy():
             kind = name.rstrip("0123456789")
@@ -71,6 +79,8 @@ class Folders:
                 continue
             if kind.endswith(DELETED) and "@" in name:
                 self._remove_later(name)
+            elif name.partition("@")[2] in deleted:
+                self.delete(name)
             elif "@" not in name and _OLD_NAME.fullmatch(name):
                 target = owned.get(name)
                 if target is None or target in names:
@@ -80,7 +90,11 @@ class Folders:
                 storage.rename(name, target)
                 renamed = True
             else:
-                report("warning", f"{name} belongs to no topic; nothing reads it, and it may be deleted")
+                unknown.append(name)
+        for name in unknown[:_MOST_NAMED]:
+            report("warning", f"{name} belongs to no topic; nothing reads it, and it may be deleted")
+        if len(unknown) > _MOST_NAMED:
+            report("warning", f"{len(unknown) - _MOST_NAMED} more folders belong to no topic")
         if renamed:
             storage.sync_all()  # before anything is written under the new names
 

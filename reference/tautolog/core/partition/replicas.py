@@ -131,7 +131,7 @@ class Replicas:
         self._started = True
         runtime = self._runtime
         try:
-            self._folders.start(owned_folders(self._metadata.image, self._node_id))
+            self._folders.start(owned_folders(self._metadata.image, self._node_id), self._metadata.deleted_unseen)
         except StorageError as error:
             runtime.report("error", f"the folders of old partitions cannot be renamed: {error}")
         self._maintenance.start()
