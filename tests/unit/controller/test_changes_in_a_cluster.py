@@ -137,9 +137,12 @@ def test_broker_with_an_only_replica_can_shut_down():
 
 
 def test_leader_that_shuts_down_waits_for_a_follower_that_catches_up():
-    world = ClusterWorld(1, brokers=5, min_insync_replicas=1).start()
-    world.create("orders", factor=3)
-    leader = state(world).leader
+    for seed in range(1, 20):
+        world = ClusterWorld(seed, brokers=5, min_insync_replicas=1).start()
+        world.create("orders", factor=3)
+        leader = state(world).leader
+        if world.controller().node_id not in state(world).replicas:  # the follower must still reach the controller
+            break
     follower, other = (node for node in state(world).replicas if node != leader)
     for node_id in (follower, other):
         world.processes[node_id].kill()
