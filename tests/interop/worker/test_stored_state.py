@@ -16,10 +16,12 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from aiokafka.errors import KafkaConnectionError
 from confluent_kafka import TopicCollection
 from confluent_kafka.admin import AdminClient
 
 from support.workers import Environment, running, until
+from tautolog.worker.dead_letters import DeadLetters
 
 FIXTURES = Path(__file__).parents[2] / "fixtures" / "first-stores"
 
@@ -71,3 +73,37 @@ def test_store_of_the_first_release_still_counts(broker, tmp_path, request, kind
     (letter,) = asyncio.run(scenario())
     assert letter.value == b"order 4"
     assert dict(letter.headers)["__dlq.errors.message"].decode() == "no such customer: Zoë"
+
+
+def test_dead_letter_of_a_partly_refused_transaction_outlives_its_worker(broker, empty_redis, monkeypatch):
+    env, tried = Environment(broker.bootstrap), []
+
+    async def unreachable(_self, message, _letter):
+        tried.append(message)
+        raise KafkaConnectionError
+
+    async def book(payments):
+        for payment in payments:
+            payment.transaction.rpush("runs", payment.key).hincrby("balance", payment.key, payment.json())
+
+    def worker():
+        new = env.worker(guarantee="inbox", store=empty_redis.url)
+        new.on(env.topic, batch=10)(book)
+        return new
+
+    async def committed():
+        return await env.committed() == {0: 3}
+
+    async def scenario():
+        await env.create()
+        await env.send((b"a", b"1"), (b"b", b"0.5"), (b"c", b"1"))
+        with monkeypatch.context() as patch:
+            patch.setattr(DeadLetters, "send", unreachable)
+            async with running(worker()):
+                await until(lambda: tried)
+        async with running(worker()):
+            await until(committed)
+        return await asyncio.wait_for(env.read(f"{env.topic}.dead", 1), 20)
+
+    assert [letter.key for letter in asyncio.run(scenario())] == [b"b"]
+    assert empty_redis.ask("LRANGE", "runs", 0, -1) == ["a", "b", "c"]

@@ -39,7 +39,7 @@ from tautolog.worker.store.base import (
     union,
 )
 from tautolog.worker.store.commands import Commands, Queue
-from tautolog.worker.store.redis_errors import BROKEN, ELSEWHERE, PASSING, code_of, is_about_another_slot
+from tautolog.worker.store.redis_errors import BROKEN, ELSEWHERE, PASSING, code_of, described, is_about_another_slot
 from tautolog.worker.store.redis_primary import primary_of
 
 SAVE, SEEN, LEASE, RELEASE = (
@@ -230,7 +230,7 @@ class RedisStore(Store):
             raise StoreError(f"{self._name} refused the login of the worker: {error}") from error
         except BROKEN as error:
             await self._primary.doubt(client)
-            raise StoreUnavailable(f"{self._name} cannot be used now: {error}") from error
+            raise StoreUnavailable(f"{self._name} cannot be used now: {described(error)}") from error
         except exceptions.ResponseError as error:
             code, slot = code_of(error), self._primary.slot
             if slot is None and code == "MOVED":

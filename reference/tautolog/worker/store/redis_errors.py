@@ -7,6 +7,7 @@ code from the text if it has a class. So both the class and the text are needed.
 from __future__ import annotations
 
 import re
+import ssl
 
 from redis import exceptions
 
@@ -53,5 +54,12 @@ def is_about_another_slot(error: Exception, slot: int) -> bool:
     return code == "CROSSSLOT" or (code in {"MOVED", "ASK"} and named is not None and int(named[1]) != slot)
 
 
+def described(error: Exception) -> str:
+    """The text of an error, with the reason of a failed TLS handshake, which redis-py 5.0 leaves out."""
+    cause = error.__context__
+    return f"{error} {cause}" if isinstance(cause, ssl.SSLError) and str(cause) not in str(error) else str(error)
+
+
 def _text(error: Exception) -> str:
-    return str(error).rpartition(" of pipeline caused error: ")[2]
+    """The text of Redis. In a pipeline, redis-py puts the command before it, and 5.0 prints it as a tuple."""
+    return str(error).rpartition(" of pipeline caused error: ")[2].lstrip("('\"")

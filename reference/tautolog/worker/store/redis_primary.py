@@ -20,7 +20,7 @@ from redis.backoff import NoBackoff
 from redis.crc import key_slot
 
 from tautolog.worker.store.base import StoreError, StoreUnavailable, without_login
-from tautolog.worker.store.redis_errors import BROKEN, PASSING, code_of
+from tautolog.worker.store.redis_errors import BROKEN, PASSING, code_of, described
 
 CONNECTIONS = 10_000
 """The maximum number of connections to a server. Each open transaction needs its own connection."""
@@ -157,7 +157,7 @@ class Announced(Primary, ABC):
             except (exceptions.RedisError, OSError, StoreError) as error:
                 login = isinstance(error, exceptions.AuthenticationError)
                 refusals += login or not (isinstance(error, (*BROKEN, StoreUnavailable)) or code_of(error) in PASSING)
-                problems.append(f"{guide}: {'the login of the worker was refused: ' * login}{error}")
+                problems.append(f"{guide}: {'the login of the worker was refused: ' * login}{described(error)}")
                 continue
             self._guides.sort(key=guide.__ne__)
             before, self.latest, self._doubted = self.latest, client, False
