@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import socket
 from contextlib import closing, suppress
 
@@ -34,6 +35,14 @@ async def passes(call):
     with suppress(StoreUnavailable):
         await call
         return True
+    return False
+
+
+async def refused(store, code):
+    try:
+        await store.save(Progress(ids=["a"]))
+    except StoreUnavailable as error:
+        return f"({code})" in str(error)
     return False
 
 
@@ -167,6 +176,38 @@ def test_store_leaves_a_primary_that_sentinel_has_replaced(kind, tmp_path):
         assert sold(setup.other) == [0, 1]
 
 
+def test_effects_that_a_failover_has_lost_are_made_again(broker, tmp_path):
+    env, faults = Environment(broker.bootstrap), [10, 20]
+
+    async def committed(offset):
+        return await env.committed() == {0: offset}
+
+    async def scenario(setup):
+        await env.create()
+        await env.send(*((b"key", b"") for _ in range(30)))
+        worker = env.worker(guarantee="inbox", store=setup.url)
+
+        @worker.on(env.topic, retries=0)
+        async def book(order):
+            order.transaction.rpush("{shop}:sold", order.offset)
+            if faults and order.offset == faults[0]:
+                await until(lambda: committed(order.offset))
+                if faults.pop(0) == 10:
+                    await until(lambda: replicated(setup.primary, setup.other))
+                    setup.other.ask("REPLICAOF", "NO", "ONE")
+                else:
+                    setup.guide.ask("SENTINEL", "REMOVE", "main")
+                    setup.guide.ask("SENTINEL", "MONITOR", "main", "127.0.0.1", setup.other.port, 1)
+                    setup.primary.kill()
+
+        async with running(worker):
+            await until(lambda: committed(30))
+
+    with redis_setups.running("redis-sentinel", tmp_path) as setup:
+        asyncio.run(scenario(setup))
+        assert sold(setup.other) == list(range(30))
+
+
 def test_failover_behind_one_address_is_followed(tmp_path):
     """Old connections stay with the demoted server, as with a DNS name or a load balancer."""
 
@@ -228,12 +269,11 @@ def test_passing_error_is_waited_out(setups, kind, code, script):
     async def scenario():
         async with open_store(server.url, "shop") as store:
             server.ask("CONFIG", "RESETSTAT")
-            refused = asyncio.create_task(passes(transaction(store, causes[code])))
+            waiting = asyncio.create_task(passes(transaction(store, causes[code])))
             await until(lambda: server.ask("INFO", "errorstats").keys() - {"errorstat_ERR"})
-            with pytest.raises(StoreUnavailable, match=code):
-                await store.save(Progress(ids=["a"], attempts={ORDERS: {0: 1}}))
+            await until(lambda: refused(store, code))
             heal()
-            assert not await refused
+            assert not await waiting
             await transaction(store, [])
 
     try:
@@ -245,13 +285,6 @@ def test_passing_error_is_waited_out(setups, kind, code, script):
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 def test_long_script_and_failed_snapshot_are_waited_out(kind, tmp_path):
-    async def refused(store, code):
-        try:
-            await store.save(Progress(ids=["a"]))
-        except StoreUnavailable as error:
-            return f"({code})" in str(error)
-        return False
-
     async def scenario(server):
         async with open_store(server.url, "shop") as store:
             with socket.create_connection(("127.0.0.1", server.port)) as busy, server.client() as other:
@@ -286,6 +319,9 @@ async def use(url):
         await sell(store, 0)
 
 
+@pytest.mark.filterwarnings(
+    "ignore:.*_SelectorTransport.__del__"
+)  # redis-py does not wait until a refused TLS login is closed
 @pytest.mark.parametrize("form", ["sentinel", "cluster"])
 def test_password_and_tls(form, tmp_path):
     authority, ca, pem = trustme.CA(), str(tmp_path / "ca.pem"), str(tmp_path / "server.pem")
@@ -308,6 +344,8 @@ def test_password_and_tls(form, tmp_path):
                 asyncio.run(use(one))
             assert "cret" not in str(caught.value)
             assert "certificate" in text or not isinstance(caught.value, StoreUnavailable)
+    del caught
+    gc.collect()  # or the warning comes in another test
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from itertools import chain
@@ -42,6 +43,8 @@ from tautolog.worker.store.commands import Commands, Queue
 from tautolog.worker.store.redis_errors import BROKEN, ELSEWHERE, PASSING, code_of, described, is_about_another_slot
 from tautolog.worker.store.redis_primary import primary_of
 
+log = logging.getLogger("tautolog.worker")
+
 SAVE, SEEN, LEASE, RELEASE = (
     Path(__file__).with_name(f"{name}.lua").read_text(encoding="utf-8") for name in ("save", "seen", "lease", "release")
 )
@@ -57,6 +60,8 @@ class RedisStore(Store):
         self._prefix = f"tautolog:{{{group}}}:"
         self._primary = primary_of(url, self._prefix)
         self._name = self._primary.name
+        self._held: dict[str, int] = {}
+        self._trusted: Redis | None = None
         self._save, self._seen, self._lease, self._release = map(
             self._primary.latest.register_script, (SAVE, SEEN, LEASE, RELEASE)
         )
@@ -115,7 +120,7 @@ class RedisStore(Store):
         If one command fails, Redis does not undo the others. Then the message is rejected, not retried.
         """
         ticket = self._key("transaction", uuid4().hex)
-        client = await self._primary.client()
+        client = await self._client()
         pipe, queue = client.pipeline(), Queue()
         try:
             async with self._server(client):
@@ -168,6 +173,8 @@ class RedisStore(Store):
                 known = await self.load(progress.finished)
                 break
             except StoreUnavailable:
+                if (task := asyncio.current_task()) and task.cancelling():  # redis-py can swallow a cancellation
+                    raise asyncio.CancelledError from None
                 await asyncio.sleep(RETRY_SECONDS)
         if any(
             union(known[one].finished, offsets) != known[one].finished for one, offsets in progress.finished.items()
@@ -179,12 +186,18 @@ class RedisStore(Store):
         """Take or renew the leases in one script."""
         names = list(names)
         tokens = await self._run(self._lease, owner, int(seconds * 1000), int(force), *names) if names else []
-        return {name: token for name, token in zip(names, tokens, strict=True) if token}
+        granted = {name: token for name, token in zip(names, tokens, strict=True) if token}
+        if seconds < KEEP_IDS_SECONDS:  # longer leases belong to messages, not to this worker
+            self._held |= granted
+        return granted
 
     async def release(self, held: Mapping[str, int]) -> None:
         """Release the leases in one script."""
         if held:
             await self._run(self._release, *chain.from_iterable(held.items()))
+        for name in held.keys() & self._held.keys():
+            if self._held[name] == held[name]:
+                del self._held[name]
 
     async def report(self, status: WorkerStatus, seconds: float = 10.0) -> None:
         """Write the report to a key that expires, and add the worker's name to a set."""
@@ -220,10 +233,29 @@ class RedisStore(Store):
             if not str(holder).startswith(f"{token} "):
                 raise LeaseLost(f"the lease on {name} is held by another worker")
 
+    async def _client(self) -> Redis:
+        """Return the client of the primary. A new primary first takes the leases of this worker away.
+
+        It may lack the last writes. Without its leases, the worker cannot save progress that covers them. It opens its partitions
+        again, and continues at what the store has.
+        """
+        client = await self._primary.client()
+        if client is not self._trusted:
+            if held := dict(self._held):
+                async with self._server(client):
+                    await self._release(keys=[self._prefix], args=[*chain.from_iterable(held.items())], client=client)
+                if client is not self._trusted:
+                    log.warning(
+                        "%s has another primary, which may lack the last writes: leases are given up", self._name
+                    )
+                self._held = dict(self._held.items() - held.items())
+            self._trusted = client
+        return client
+
     @asynccontextmanager
     async def _server(self, client: Redis | None = None) -> AsyncIterator[Redis]:
         """Yield the client of the primary, and convert its errors: `StoreUnavailable` if a retry can help, else `StoreError`."""
-        client = client or await self._primary.client()
+        client = client or await self._client()
         try:
             yield client
         except exceptions.AuthenticationError as error:
@@ -240,6 +272,8 @@ class RedisStore(Store):
                     f"in a Redis Cluster, every key of a transaction needs the hash tag {{{self.group}}}, "
                     f"as in {{{self.group}}}:stock; nothing was written: {error}"
                 ) from error
+            if code == "READONLY":  # behind one address, the client stays the same
+                self._trusted = None
             if code in ELSEWHERE:
                 await self._primary.doubt(client)
             if code in PASSING:
