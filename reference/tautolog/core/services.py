@@ -103,6 +103,7 @@ class Services(Runtime):
         self.brokers = Brokers(self.controller)
         self.partitions = Partitions(self.controller, self.brokers)
         self.channel = ControllerChannel(self, self.quorum, self.metadata, local)
+        for_clients = listeners or [Listener(CLIENTS, *endpoint, 0)]
         self.lifecycle = Lifecycle(
             self,
             self.channel,
@@ -112,10 +113,7 @@ class Services(Runtime):
             cluster_id=cluster_id,
             directory_id=directory_id,
             features=[Feature(name, *levels) for name, levels in features.SUPPORTED.items()],
-            listeners=[
-                *(listeners or [Listener(CLIENTS, *endpoint, 0)]),
-                Listener(CONTROLLERS, *self.node_endpoint, 0),
-            ],
+            listeners=[*for_clients, Listener(CONTROLLERS, *self.node_endpoint, 0)],
             kept_data=kept_data,
             opening=lambda: self.replicas.opening,
         )
