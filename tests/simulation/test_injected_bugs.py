@@ -17,7 +17,7 @@ BUGS = [
 
 
 @pytest.mark.parametrize("bug", BUGS)
-def test_injected_bug_is_found(monkeypatch, bug):
+def test_injected_bug_is_found(monkeypatch, contained, bug):
     bug.inject(monkeypatch)
     found = set()
     for seed in range(bug.seed, bug.seed + 20):  # if the random numbers change, one of the next seeds finds the bug
@@ -26,6 +26,7 @@ def test_injected_bug_is_found(monkeypatch, bug):
             found |= set(result.verdict.forbidden)
         if found & set(bug.anomalies or found):
             break
+    contained.clear()  # the run has reported them as failures of a broker
     assert found & set(bug.anomalies or found), f"found {found or 'nothing'}"
 
 

@@ -21,6 +21,7 @@ from typing import TypeAlias
 import attrs
 
 from tautolog.core.broker import Broker
+from tautolog.core.errors import InvariantBroken
 from tautolog.core.groups.consumer_group import ConsumerGroup
 from tautolog.core.groups.records import OffsetKey, read_key, read_offset
 from tautolog.core.groups.streams_group import StreamsGroup
@@ -34,8 +35,8 @@ Place: TypeAlias = tuple[bytes, int]
 """A topic id and a partition."""
 
 
-class BrokenInvariant(Exception):  # noqa: N818  # it is a bug of the brokers, not an error of the caller
-    """An invariant does not hold. `node_id` is the broker that shows it."""
+class BrokenInvariant(InvariantBroken):
+    """An invariant does not hold. `node_id` is the broker that shows it. A broker never contains this exception."""
 
     def __init__(self, node_id: int, text: str) -> None:
         super().__init__(text)

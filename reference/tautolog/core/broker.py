@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 from tautolog.core import api, control
-from tautolog.core.errors import ErrorCode, ProtocolError
+from tautolog.core.errors import ErrorCode, NodeRefused, ProtocolError
 from tautolog.core.messages._base import Message
 from tautolog.core.node import (
     CONTROLLERS,
@@ -86,10 +86,11 @@ class Broker(Services):
         because the other broker would send it again after a closed connection, and has more requests on this connection.
         """
         invalid = isinstance(error, ProtocolError)
-        if sender.forwarder is not None:
+        local = isinstance(request.token, LocalToken)
+        if sender.forwarder is not None and (local or not isinstance(error, NodeRefused)):
             code = ErrorCode.INVALID_REQUEST if invalid else ErrorCode.UNKNOWN_SERVER_ERROR
             self.reply(request.token, code, Durable.NOTHING)
-        elif isinstance(request.token, LocalToken):
+        elif local:
             invalid = False  # this node has made the request
             self.after(RETRY_MS, partial(request.token.then, Failure(FailureKind.RESET, repr(error))))
         else:

@@ -19,6 +19,7 @@ from tautolog.core.errors import InvariantBroken
 from tautolog.core.log.log import Log
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replicas import Replicas
+from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.core.timers import Action
 
 REPLICATED: Final = ("quorum.log", "quorum.election", "quorum.state")
@@ -28,7 +29,7 @@ REPLICATED: Final = ("quorum.log", "quorum.election", "quorum.state")
 def reloads(error: Exception, parts: Mapping[Action, Iterable[str]], replicas: Replicas) -> list[Action]:
     """Return what to call after `error`. `parts` has the packages and modules of the core that belong to each function.
 
-    Raises `InvariantBroken` if the exception has interrupted the metadata log or an election.
+    Raises an error that stops the node if the exception has interrupted the metadata log or an election.
     """
     frames = [frame for frame, _ in walk_tb(error.__traceback__)]
     modules = [f"{frame.f_globals.get('__name__')}." for frame in frames]
@@ -37,6 +38,8 @@ def reloads(error: Exception, parts: Mapping[Action, Iterable[str]], replicas: R
         return any(module.startswith(f"tautolog.core.{name}.") for name in names for module in modules)
 
     if ran(REPLICATED):
+        if isinstance(error, (StorageError, SyncFailed, InvariantBroken)):
+            raise error  # for example, the disk has refused a vote: the operator must not look for another bug
         raise InvariantBroken(f"the state of the metadata quorum is unknown after {error!r}") from error
     objects = [frame.f_locals.get("self") for frame in frames]
     used = {one for one in objects if isinstance(one, (Partition, Log))}

@@ -161,7 +161,6 @@ class Services(Runtime):
 
     def recover(self, what: str, error: Exception) -> None:
         """Contain an exception that has ended a step, and load the parts again that it has interrupted."""
-        self.contain(what, error)
         parts: dict[Action, list[str]] = {
             self.replicas.replication.reload: ["partition.replication", "partition.fetcher", "partition.isr_changes"],
             self.groups.reload: ["groups"],
@@ -171,7 +170,9 @@ class Services(Runtime):
             self.lifecycle.reload: ["lifecycle"],
             self._reload_quorum_soon: ["controller", "quorum"],
         }
-        for reload in reloads(error, parts, self.replicas):
+        needed = reloads(error, parts, self.replicas)
+        self.contain(what, error)
+        for reload in needed:
             self._reload(reload)
 
     def _reload(self, reload: Action) -> None:

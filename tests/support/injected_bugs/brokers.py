@@ -20,11 +20,11 @@ def acknowledges_records_without_appending_them(patch):
     real = Partition.append
     calls = []
 
-    def append(self, records, now):
+    def append(self, records, now, checked=None):
         calls.append(1)
         if len(calls) % 20 == 0:
             return Appended(ErrorCode.NONE, self.log_end_offset, -1, 0)
-        return real(self, records, now)
+        return real(self, records, now, checked)
 
     patch.setattr(Partition, "append", append)
 
@@ -37,9 +37,9 @@ def appends_refused_records(patch):
     real = Partition.append
     calls = []
 
-    def append(self, records, now):
+    def append(self, records, now, checked=None):
         calls.append(1)
-        done = real(self, records, now)
+        done = real(self, records, now, checked)
         if len(calls) % 20 == 0 and done.error == ErrorCode.NONE:
             return Appended(ErrorCode.POLICY_VIOLATION)
         return done

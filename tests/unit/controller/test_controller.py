@@ -291,7 +291,7 @@ def test_too_large_change_is_refused(world):
     value = ",".join(f"m{number}" for number in range(6000))
     assert controller.alter_configs(Resource.CLIENT_METRICS, "m", [Change("metrics", 0, value[:40_000])]).error == 40
     controller.create_topic("orders", 1, {})
-    names = [f"listener.name.l{number}.ssl.cipher.suites" for number in range(300)]
+    names = [f"listener.name.l{number}.ssl.keystore.location" for number in range(300)]
     changes = [Change(name, 0, "x" * 32_000) for name in names]
     assert controller.alter_configs(Resource.BROKER, "1", changes) == creation.TOO_MANY_RECORDS
     assert (Resource.BROKER, "1") not in controller.state.configs

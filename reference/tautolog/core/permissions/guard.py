@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final, NoReturn
 
 from tautolog.core import api
-from tautolog.core.errors import ProtocolError
+from tautolog.core.errors import NodeRefused, ProtocolError
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.produce import ProduceRequest
 from tautolog.core.metadata.acls import (
@@ -54,11 +54,11 @@ class _Guard:
         """Close the connection of a peer that may not act as a node."""
         node = check.peer.principal, check.peer.host
         if node in self._logged:
-            raise ProtocolError
+            raise NodeRefused
         self._logged.add(node)
         check.broker.after(QUIET_MS, partial(self._logged.remove, node))
         check.lacks(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)  # for its audit line
-        raise ProtocolError(f"{check.peer.principal!r} may not act as a node; super.users must name all nodes")
+        raise NodeRefused(f"{check.peer.principal!r} may not act as a node; super.users must name all nodes")
 
 
 def _handle(
