@@ -3,6 +3,8 @@
 from tautolog.worker import calls, ids, membership, opening, processing, reading
 from tautolog.worker.dead_letters import ID_HEADER
 
+from . import Bug
+
 
 def ids_are_shared_by_topics(patch):
     real = ids.key_of
@@ -16,13 +18,6 @@ def missing_id_is_an_id(patch):
 def forwarded_id_header_counts(patch):
     patch.setattr(ids, "id_in_header", lambda _, message: dict(message.headers).get(ID_HEADER, b"").decode())
     patch.setattr(ids, "key_of_copy", lambda partition, _, text: ids.key_of(partition.log.topic_id, text))
-
-
-def split_batch_forgets_the_order_of_a_key(patch):
-    async def one_by_one(self, job):
-        return [message for message in job.messages if await self._attempt(job, [message])]
-
-    patch.setattr(processing.Processor, "_one_by_one", one_by_one)
 
 
 def batch_becomes_dead_letters_without_a_split(patch):
@@ -71,4 +66,13 @@ def too_large_dead_letter_is_tried_for_ever(patch):
     patch.setattr("tautolog.worker.dead_letters.may_be_refusal", lambda _: False)
 
 
-BUGS = []
+BUGS = [
+    Bug(forwarded_id_header_counts, "workers", 2, {"unprocessed"}),
+    Bug(missing_id_is_an_id, "workers", 2, {"unprocessed"}),
+    Bug(ids_are_shared_by_topics, "workers", 0, {"unprocessed"}),
+    Bug(batch_becomes_dead_letters_without_a_split, "workers", 2, {"innocent dead letter"}),
+    Bug(transactions_ignore_the_ids_of_redriven_messages, "workers", 1, {"effect-applied-twice"}),
+    Bug(new_topic_is_read_at_the_old_position, "workers", 41, {"unprocessed"}),
+    Bug(too_large_dead_letter_is_tried_for_ever, "workers", 0, {"unprocessed", "stuck"}, slow=True),
+    Bug(exit_is_no_failed_run, "workers", 2, {"unprocessed", "stuck"}, slow=True),
+]
