@@ -15,7 +15,7 @@ from support import redis_setups
 from support.redis_server import free_port
 from support.served import wait_for
 from support.workers import Environment, running, until
-from tautolog.worker.store import Partition, Progress, StoreError, StoreUnavailable, open_store
+from tautolog.worker.store import LeaseLost, Partition, Progress, StoreError, StoreUnavailable, open_store
 
 ORDERS = Partition("t1", 0)
 SLOT = key_slot(b"shop")
@@ -158,6 +158,7 @@ def test_store_leaves_a_primary_that_sentinel_has_replaced(kind, tmp_path):
     async def scenario(setup):
         async with open_store(setup.url.replace("//", f"//127.0.0.1:{free_port()},"), "shop") as store:
             await sell(store, 0)
+            held = await store.lease(["x"], "worker", 60)
             await until(lambda: replicated(setup.primary, setup.other))
             with pytest.raises(StoreUnavailable, match="another primary"):  # noqa: PT012  # the failover is in the block
                 async with store.transaction(Progress({ORDERS: [range(1, 2)]}), {}) as pipe:
@@ -166,6 +167,8 @@ def test_store_leaves_a_primary_that_sentinel_has_replaced(kind, tmp_path):
                     setup.other.ask("HSET", f"tautolog:{{shop}}:partition:{ORDERS}", "open", "1")
                     await until(lambda: is_open(store))
             setup.guide.kill()
+            with pytest.raises(LeaseLost):
+                await store.save(Progress({ORDERS: [range(9)]}), held)
             await sell(store, 1)
 
     async def is_open(store):
@@ -176,6 +179,7 @@ def test_store_leaves_a_primary_that_sentinel_has_replaced(kind, tmp_path):
         assert sold(setup.other) == [0, 1]
 
 
+@pytest.mark.nightly  # the worker pauses for 20 seconds after it has lost its leases
 def test_effects_that_a_failover_has_lost_are_made_again(broker, tmp_path):
     env, faults = Environment(broker.bootstrap), [10, 20]
 

@@ -242,8 +242,9 @@ class RedisStore(Store):
         client = await self._primary.client()
         if client is not self._trusted:
             if held := dict(self._held):
+                pairs: list[Any] = [*chain.from_iterable(held.items())]
                 async with self._server(client):
-                    await self._release(keys=[self._prefix], args=[*chain.from_iterable(held.items())], client=client)
+                    await self._release(keys=[self._prefix], args=pairs, client=client)
                 if client is not self._trusted:
                     log.warning(
                         "%s has another primary, which may lack the last writes: leases are given up", self._name
