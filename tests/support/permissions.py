@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from support.whole_broker import KEYS, WholeBroker, round_trip
+from tautolog.core.errors import ErrorCode
 from tautolog.core.configs.definitions import STANDARD_AUTHORIZER
 from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
 from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
@@ -53,7 +54,8 @@ class GuardedBroker(WholeBroker):
         others = []
         for effect in super().settle():
             if isinstance(effect, Reply) and effect.token != "token":
-                self.answers.append(effect.message and round_trip(effect.token, effect.message))
+                encoded = effect.message is not None and not isinstance(effect.message, ErrorCode)
+                    self.answers.append(round_trip(effect.token, effect.message) if encoded else effect.message)
             else:
                 (self.answers if isinstance(effect, Disconnect) else others).append(effect)
         return others

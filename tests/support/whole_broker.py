@@ -78,7 +78,11 @@ class WholeBroker:
             self.disk, self.chance, cluster_id="dGF1dG9sb2ctb25lLWJyb2", settings=self.settings, endpoint=("here", 9092)
         )
         self.broker.start(self.now())
-        assert any(isinstance(effect, Ready) for effect in self.settle())
+        deadline_ms = self.monotonic_ms + 10_000
+        while not any(isinstance(effect, Ready) for effect in self.settle()):  # many logs are opened in slices
+            self.monotonic_ms = max(self.monotonic_ms, self.broker.next_wake())
+            assert self.monotonic_ms < deadline_ms, "the broker does not become ready"
+            self.broker.wake(self.now())
 
     def settle(self):
         """Sync until nothing waits for a sync. Return all other effects."""

@@ -152,7 +152,7 @@ def test_listener_for_nodes_needs_cluster_action(world, talk):
     talk.change(creating("allow node cluster_action cluster"))
     client = peer_of("anna", CONTROLLERS, node)
     assert world.ask_as(node, AllocateProducerIdsRequest(), 0).error_code == ErrorCode.STALE_BROKER_EPOCH
-    assert isinstance(world.ask_as(client, AllocateProducerIdsRequest(), 0), Disconnect)
+    assert world.ask_as(client, AllocateProducerIdsRequest(), 0) is ErrorCode.INVALID_REQUEST  # of the envelope
     assert refusals(talk, world.ask_as(client, *forwarded)) == ["31"]
 
 
