@@ -55,7 +55,7 @@ class GuardedBroker(WholeBroker):
         for effect in super().settle():
             if isinstance(effect, Reply) and effect.token != "token":
                 encoded = effect.message is not None and not isinstance(effect.message, ErrorCode)
-                    self.answers.append(round_trip(effect.token, effect.message) if encoded else effect.message)
+                self.answers.append(round_trip(effect.token, effect.message) if encoded else effect.message)
             else:
                 (self.answers if isinstance(effect, Disconnect) else others).append(effect)
         return others
