@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from support.whole_broker import KEYS, WholeBroker, round_trip
-from tautolog.core.errors import ErrorCode
 from tautolog.core.configs.definitions import STANDARD_AUTHORIZER
+from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
 from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
 from tautolog.core.metadata.acls import CLUSTER_NAME, Acl, Operation, PatternType, Permission, ResourceType
