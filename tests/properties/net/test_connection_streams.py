@@ -98,6 +98,14 @@ class Node:
 class Storage:
     dirty = False
 
+    def dirty_in(self, folder):
+        return False
+
+    dirty_outside = dirty_in
+
+    def begin_sync(self, folder="", *, without=None):
+        raise AssertionError("nothing is written")
+
 
 class SingleConnection:
     """One connection of a listener without a port."""
