@@ -53,6 +53,7 @@ DESCRIBED = {
     Timer: lambda timer: timer.action is not None,
 }
 IGNORED = {"InSync._began_ms", "FollowerSession.compared_ms", "Partition._report", "Fetcher._ended_ms"}
+IGNORED |= {"Fetcher._quick_ms", "Fetcher._warn_ms", "Fetcher._stuck"}  # times for timeouts and warnings
 
 
 class BrokerProcess(Process):

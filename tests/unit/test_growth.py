@@ -14,8 +14,6 @@ MOST_GROWTH = 13
 LONGEST_STEP = 25_000
 """In calls. About 300,000 calls take 100 ms. This is a twentieth of it, and the part of a step that does not shrink with the size."""
 
-NOT_LINEAR = {"share-records": {"use", "delete"}}
-"""Scenario -> the phases that miss the goal for growth."""
 LONG_STEPS = {
     "partitions": {"load"},
     "topics": {"create", "load"},
@@ -31,5 +29,5 @@ def test_work_grows_linearly_and_no_step_is_long(name, monkeypatch):
     size = max(scenario.usual // SCALE, 5)
     usual, large = run(scenario, size, CallCounter()), run(scenario, 10 * size, CallCounter())
     growth = {phase: cost.total / usual[phase].total for phase, cost in large.items()}
-    assert {phase for phase in growth if growth[phase] > MOST_GROWTH} <= NOT_LINEAR.get(name, set()), growth
+    assert max(growth.values()) <= MOST_GROWTH, growth
     assert {phase for phase, cost in large.items() if cost.longest > LONGEST_STEP} <= LONG_STEPS.get(name, set()), large

@@ -69,7 +69,8 @@ def test_killed_leader_is_replaced_at_once():
     world.produce(leader, "orders", 0, b"before")
     assert world.run(1000, lambda: world.acknowledged)
     world.processes[leader].kill()
-    assert world.run(300, lambda: world.leader("orders", 0) not in {leader, -1})
+    others = [process.broker for process in world.processes.values() if process.up]
+    assert world.run(300, lambda: any(broker.replicas.get("orders", 0).leads for broker in others))
     world.produce(world.leader("orders", 0), "orders", 0, b"after")
     assert world.run(300, lambda: len(world.acknowledged["orders", 0]) == 2)
 
