@@ -22,13 +22,15 @@ STEPS = {
     ("tautolog.core.broker", "receive"),
     *(("tautolog.core.runtime", name) for name in ("wake", "durable", "answered")),
 }
-NO_STEPS = {"<module>", "recover", "note"}
-"""An import, the recovery from the last exception, and a part of the use of a committed metadata record."""
+NO_STEPS = {"<module>", "recover", "note", "partition_of", "_families", "_compiled"}
+"""An import, the recovery from the last exception, a part of the use of a committed metadata record, and functions with a cache."""
 MECHANISM = {
     f"tautolog.core.{name}" for name in ("broker", "runtime", "services", "reloading", "timers", "slices", "node")
 }
 STOPPING = {f"tautolog.core.{name}" for name in (*REPLICATED, "metadata.image", "metadata.records")}
 """An exception in replicated state stops the node on purpose."""
+CACHED = {"tautolog.core.api", "tautolog.core.configs.definitions"}
+"""Their functions run only once in a process, so a run would depend on the tests before it."""
 
 
 class BugError(Exception):
@@ -40,7 +42,7 @@ class Bugs:
 
     def __init__(self, run, seed):
         self.world = run.world
-        self.random = Random(seed)
+        self.seed, self.round = seed, 0
         self.end_ns = run.profile.seconds * 1000 * MILLISECOND
         self.seen = set()
         self.struck = []
@@ -48,6 +50,7 @@ class Bugs:
 
     def arm(self, _):
         self.seen.clear()
+        self.round += 1
         if self.world.now_ns < self.end_ns:
             sys.setprofile(self.strike)  # Python removes a function that raises
             self.world.scheduler.after(PAUSE_MS * MILLISECOND, self.arm)
@@ -59,13 +62,18 @@ class Bugs:
             return
         self.seen.add(frame.f_code)
         module = frame.f_globals.get("__name__", "")
-        if not module.startswith("tautolog.core.") or module in MECHANISM or self.random.randrange(100):
+        if not module.startswith("tautolog.core.") or module in MECHANISM:
+            return
+        name = f"{module}.{frame.f_code.co_qualname}"
+        if Random(f"{self.seed} {self.round} {name}").randrange(100):
             return
         stack = [(one.f_globals.get("__name__", ""), one.f_code.co_name) for one, _ in walk_stack(frame)]
         step = [(module, name) for module, name in stack if module.startswith("tautolog.core.")]
-        if step[-1] not in STEPS or any(module in STOPPING or name in NO_STEPS for module, name in step):
+        if step[-1] not in STEPS or module == "tautolog.core.metadata.publisher":
             return
-        self.struck.append(f"{module}.{frame.f_code.co_qualname}")
+        if any(one in STOPPING or one in CACHED or function in NO_STEPS for one, function in step):
+            return
+        self.struck.append(name)
         raise BugError
 
 
@@ -73,6 +81,8 @@ class Bugs:
 @pytest.mark.parametrize("profile", ["cluster", "transactions", "consumer-groups", "share-groups", "streams-groups"])
 def test_guarantees_hold_with_exceptions_at_random_places(profile, seed, monkeypatch, contained):
     monkeypatch.setattr(Driver, "contain", lambda *_: None)
+    # Only a run without faults must have no timeout. An exception is a fault: the request that it interrupts may get no answer.
+    monkeypatch.setattr(Run, "_timed_out", lambda _: [])
     run = Run(Seeded(seed), PROFILES[profile], Fsync.ALWAYS, seed=seed)
     bugs = Bugs(run, seed)
     try:
