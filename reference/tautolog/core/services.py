@@ -158,6 +158,7 @@ class Services(Runtime):
             subscriber(changes)
         except Exception as error:  # noqa: BLE001  # a failure stays where it happened
             self.recover("a change of the metadata", error)
+            self.after(RELOAD_AGAIN_MS, self.metadata.publish)  # for the rest of the change, such as a new partition
 
     def recover(self, what: str, error: Exception) -> None:
         """Contain an exception that has ended a step, and load the parts again that it has interrupted."""

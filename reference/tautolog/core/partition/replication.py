@@ -49,8 +49,12 @@ class Replication:
 
         New fetchers begin new sessions. The old ones have no partitions, so they end with their last answer.
         """
-        for partition in list(self._copied):
-            self._stop_copying(partition)
+        for (
+            fetcher
+        ) in self._fetchers.values():  # `_copied` may be half changed, and name a fetcher that was never created
+            for partition in [*self._copied, *self._partitions.values()]:
+                fetcher.leave(partition)
+        self._copied.clear()
         self._fetchers.clear()
         self._isr_changes.reload()
         for partition in list(self._partitions.values()):
