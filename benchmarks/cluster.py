@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, Protocol, Self
 
 from benchmarks import coordinators, librdkafka, raw
-from tautolog.campaign.demo.broker import Brokers
+from tautolog.demo.broker import Brokers
 from tautolog.experiments.systems import kafka
 from tautolog.experiments.systems.system import resident_mb
 

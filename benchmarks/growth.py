@@ -4,7 +4,7 @@ Each scenario runs at a usual size and at ten times that size, with three broker
 processor time of all brokers, its growth, and the longest step at the large size. A pause of the garbage collector counts as a step.
 The goals: time grows at most 13 times, and no step takes more than 100 ms. The exit code is 1 if a phase misses one.
 
-`tests/unit/test_growth.py` runs the same scenarios with counts of calls.
+`tests/unit/core/test_growth.py` runs the same scenarios with counts of calls.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tautolog.cli.client_library import LOWEST
+from tautolog.client.library import LOWEST
 
 ROOT = Path(__file__).parents[1]
 EXTRAS = "fast,redis,codecs,regex,oauth,worker,testing"
@@ -16,14 +16,14 @@ FIXTURES = ["tests/interop/testing/test_plugin.py", "-k", "do_not_import or own_
 """These work with any kafka-python."""
 OTHERS = [
     "tests/unit/cli",
-    "tests/unit/records",
+    "tests/unit/core/records",
     "tests/unit/worker",
     "tests/interop/cli",
     "tests/interop/console",
-    "tests/interop/logins",
+    "tests/interop/net/security",
     "tests/interop/worker",
-    "tests/simulation/test_applications.py",
-    "--deselect=tests/simulation/test_applications.py::test_redis_client_runs",  # it relies on the retries of newer clients
+    "tests/simulation/testing/test_applications.py",
+    "--deselect=tests/simulation/testing/test_applications.py::test_redis_client_runs",  # it relies on the retries of newer clients
 ]
 
 

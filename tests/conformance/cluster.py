@@ -12,9 +12,9 @@ from typing import Any, Protocol
 
 from conformance.talk import Connection, Talk
 from support.served import wait_for
-from tautolog.campaign.demo.broker import Brokers
 from tautolog.core.messages import create_topics, metadata
 from tautolog.core.messages.describe_cluster import DescribeClusterRequest
+from tautolog.demo.broker import Brokers
 from tautolog.experiments.systems.kafka import ApacheKafka
 
 NUMBERS = (1, 2, 3)

@@ -10,7 +10,7 @@ import pytest
 from conformance import runner
 from conformance.cluster import Ours
 from conformance.talk import CLUSTER_CONVERSATIONS
-from tautolog.campaign.demo.broker import Brokers
+from tautolog.demo.broker import Brokers
 
 
 @pytest.fixture(scope="module")

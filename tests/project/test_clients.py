@@ -112,7 +112,7 @@ def private_names(source, members):
 
 
 def test_only_public_names_of_the_clients_are_used(members):
-    packages = ("cli", "campaign/demo", "campaign/live", "experiments", "testing", "worker")
+    packages = ("cli", "client", "console", "demo", "local", "experiments", "testing", "worker")
     sources = {path: path.read_text(encoding="utf-8") for name in packages for path in (SOURCE / name).rglob("*.py")}
     found = {
         str(path.relative_to(SOURCE)): private_names(text, members)

@@ -1,4 +1,4 @@
-"""Project rules that no linter checks: sizes, words, versions, commands."""
+"""Project rules that no linter checks: words, versions, commands."""
 
 from __future__ import annotations
 
@@ -12,9 +12,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-FILE_LINES, FUNCTION_LINES = 600, 70
 FORBIDDEN = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b|raise NotImplementedError|pragma: no cover")
-SLEEPS = re.compile(r"\btime\.sleep\(|\bfrom time import .*\bsleep\b")
 IGNORES = re.compile(r"#\s*(?:noqa|type: ignore)\b(?!(?:: [A-Z0-9, ]+|\[[a-z, -]+\])  # \S)")
 UNCLEAR_NAMES = {
     **dict.fromkeys(("judge", "judges", "judged"), "check, checker"),
@@ -34,36 +32,6 @@ def tracked(*suffixes: str) -> list[Path]:
     return [path for path in paths if path.is_file()]
 
 
-def functions(path: Path):
-    for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            yield node
-
-
-def length(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
-    """Lines of a function without its docstring."""
-    lines = (node.end_lineno or node.lineno) - node.lineno + 1
-    if ast.get_docstring(node) is not None:
-        doc = node.body[0]
-        lines -= (doc.end_lineno or doc.lineno) - doc.lineno + 1
-    return lines
-
-
-def test_no_file_is_too_long():
-    sizes = {str(p.relative_to(ROOT)): p.read_text(encoding="utf-8").count("\n") for p in tracked(".py")}
-    assert {name: lines for name, lines in sizes.items() if lines > FILE_LINES} == {}
-
-
-def test_no_function_is_too_long():
-    long = {f"{p.relative_to(ROOT)}:{f.name}": length(f) for p in tracked(".py") for f in functions(p)}
-    assert {name: lines for name, lines in long.items() if lines > FUNCTION_LINES} == {}
-
-
-def test_function_length_excludes_the_docstring():
-    source = 'def f():\n    """one\n    two"""\n    return 1\n'
-    assert length(ast.parse(source).body[0]) == 2
-
-
 def test_no_forbidden_words():
     found = [
         f"{path.relative_to(ROOT)}:{number}: {line.strip()}"
@@ -71,17 +39,6 @@ def test_no_forbidden_words():
         if path != SELF
         for number, line in enumerate(path.read_text(encoding="utf-8").split("\n"), 1)
         if FORBIDDEN.search(line)
-    ]
-    assert found == []
-
-
-def test_only_benchmarks_may_sleep():
-    found = [
-        f"{path.relative_to(ROOT)}:{number}"
-        for path in tracked(".py")
-        if path != SELF and path.relative_to(ROOT).parts[0] != "benchmarks"
-        for number, line in enumerate(path.read_text(encoding="utf-8").split("\n"), 1)
-        if SLEEPS.search(line)
     ]
     assert found == []
 

@@ -1,7 +1,7 @@
 """Turns a probe into a test that shows the effect of configs.
 
 A probe starts something with the given configs, uses it, and returns what it has seen. A row has the name of a config, a value, what the
-probe sees without this value, and what it sees with it. `tests/unit/configs/test_evidence.py` collects the names.
+probe sees without this value, and what it sees with it. `tests/unit/core/configs/test_evidence.py` collects the names.
 """
 
 import pytest

@@ -11,7 +11,6 @@ from typing import ClassVar
 from support.core_parts import NoChance, Process, Search
 from support.core_search import Behaviour, event, fingerprint
 from support.quorum_world import Machine
-from tautolog.campaign.traces.quorum import QuorumTrace
 from tautolog.core.log.log import Log
 from tautolog.core.node import Durable
 from tautolog.core.quorum import state as quorum_state
@@ -21,6 +20,7 @@ from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.voters import VoterHistory, Voters
 from tautolog.core.runtime import Runtime
 from tautolog.core.timers import Timer, Timers
+from tautolog.refinement.quorum import QuorumTrace
 from tautolog.sim.disk import SimDisk
 
 VOTERS = Voters(Voter(n, bytes(15) + bytes([n]), [VoterEndpoint("CONTROLLER", "host", n)]) for n in (1, 2, 3))

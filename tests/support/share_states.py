@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.share_offsets import LIST_OFFSETS
-from tautolog.core.groups.share_states import DELETE, INITIALIZE, READ_SUMMARY
+from tautolog.core.groups.share.offsets import LIST_OFFSETS
+from tautolog.core.groups.share.states import DELETE, INITIALIZE, READ_SUMMARY
 from tautolog.core.messages import read_share_group_state_summary as reading
 from tautolog.core.messages.list_offsets import (
     ListOffsetsPartitionResponse,

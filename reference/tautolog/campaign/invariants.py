@@ -22,10 +22,10 @@ import attrs
 
 from tautolog.core.broker import Broker
 from tautolog.core.errors import InvariantBroken
-from tautolog.core.groups.consumer_group import ConsumerGroup
+from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.records import OffsetKey, read_key, read_offset
-from tautolog.core.groups.streams_group import StreamsGroup
-from tautolog.core.groups.streams_tasks import ACTIVE, STANDBY, by_subtopology
+from tautolog.core.groups.streams.group import StreamsGroup
+from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, by_subtopology
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.partition.partition import Partition
 from tautolog.core.replay import Replay

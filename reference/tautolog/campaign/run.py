@@ -26,8 +26,6 @@ from tautolog.campaign.invariants import BrokenInvariant, Invariants
 from tautolog.campaign.profiles import Profile
 from tautolog.campaign.recorder import Recorder
 from tautolog.campaign.step_invariants import with_checked_steps
-from tautolog.campaign.traces.share import ShareTrace
-from tautolog.campaign.traces.traces import Traces
 from tautolog.campaign.transactional import COPIED, CopyingApplication
 from tautolog.campaign.workload import Participants
 from tautolog.core.broker import Broker
@@ -35,6 +33,8 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.protections import Protection
 from tautolog.core.situations import Situation
 from tautolog.net.node import Fsync
+from tautolog.refinement.share import ShareTrace
+from tautolog.refinement.traces import Traces
 from tautolog.sim.choices import Choices, Seeded
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.process import ClientProcess

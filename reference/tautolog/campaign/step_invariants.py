@@ -20,10 +20,10 @@ from typing import Any
 from tautolog.campaign.invariants import BrokenInvariant, partition_name
 from tautolog.core.broker import Broker
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.classic_group import ClassicGroup
-from tautolog.core.groups.consumer_group import ConsumerGroup
-from tautolog.core.groups.streams_group import StreamsGroup
-from tautolog.core.groups.streams_tasks import task
+from tautolog.core.groups.classic.group import ClassicGroup
+from tautolog.core.groups.consumer.group import ConsumerGroup
+from tautolog.core.groups.streams.group import StreamsGroup
+from tautolog.core.groups.streams.tasks import task
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.offset_commit import OffsetCommitResponse
 from tautolog.core.node import METADATA_FOLDER, Durable, Token

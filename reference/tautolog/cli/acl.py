@@ -16,8 +16,8 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.reading.link import ask_any
 from tautolog.cli.remote import Cluster, Failed, cluster_options
+from tautolog.client.reading.link import ask_any
 from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
 from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
 from tautolog.core.messages.describe_acls import DescribeAclsRequest

@@ -18,16 +18,17 @@ from typing import IO, TYPE_CHECKING, Final, NoReturn
 
 import click
 
-from tautolog.cli import backup_file, nulls, positions, printing
-from tautolog.cli.backup_file import Content, Header
+from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.positions import by_index
 from tautolog.cli.produce import FLUSH_SECONDS, Sender
-from tautolog.cli.reading.fetching import Fetcher
-from tautolog.cli.reading.link import CHANGE_MS, connect
-from tautolog.cli.records import Outgoing
 from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
 from tautolog.cli.topic import HELP, change_configs, create_topic, describe_topic
+from tautolog.client import backup_file, nulls, positions
+from tautolog.client.backup_file import Content, Header
+from tautolog.client.positions import by_index
+from tautolog.client.reading.fetching import Fetcher
+from tautolog.client.reading.link import CHANGE_MS, connect
+from tautolog.client.records import Outgoing
 from tautolog.net.directory import sync_folder
 
 if TYPE_CHECKING:

@@ -13,9 +13,9 @@ import attrs
 import click
 
 from tautolog.cli import printing
-from tautolog.cli.reading.link import Link, Unanswered, connect
-from tautolog.cli.reading.partitions import NOBODY, View, look
 from tautolog.cli.remote import Cluster, cluster_options
+from tautolog.client.reading.link import Link, Unanswered, connect
+from tautolog.client.reading.partitions import NOBODY, View, look
 
 if TYPE_CHECKING:
     from rich.console import Group, RenderableType

@@ -11,12 +11,13 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
-from tautolog.cli import positions, printing, records
+from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.reading.fetching import POLL_MS, Fetcher, Gaps
-from tautolog.cli.reading.link import CHANGE_MS, connect
 from tautolog.cli.remote import Cluster, Failed, cluster_options, with_retries
 from tautolog.cli.topic import HELP
+from tautolog.client import positions, records
+from tautolog.client.reading.fetching import POLL_MS, Fetcher, Gaps
+from tautolog.client.reading.link import CHANGE_MS, connect
 
 if TYPE_CHECKING:
     from kafka import KafkaAdminClient, KafkaConsumer, TopicPartition

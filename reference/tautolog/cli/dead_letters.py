@@ -17,14 +17,15 @@ from typing import Any, Final
 import click
 from attrs import field, frozen
 
-from tautolog.cli import positions, printing
-from tautolog.cli.dead_letter import DeadLetter
+from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.reading.fetching import Fetcher, Gaps
-from tautolog.cli.reading.link import CHANGE_MS, connect
-from tautolog.cli.redriving import Redrive, Refused, Sources, send_back
 from tautolog.cli.remote import Cluster, Failed, cluster_options
 from tautolog.cli.topic import HELP
+from tautolog.client import positions
+from tautolog.client.dead_letter import DeadLetter
+from tautolog.client.reading.fetching import Fetcher, Gaps
+from tautolog.client.reading.link import CHANGE_MS, connect
+from tautolog.client.redriving import Redrive, Refused, Sources, send_back
 
 COLUMNS: Final = ("partition", "offset", "source", "group", "attempts", "key", "reason")
 

@@ -8,15 +8,16 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from tautolog.campaign.demo.breaks import BREAKS
-from tautolog.cli import client_library, printing
+from tautolog.cli import printing
 from tautolog.cli.errors import BUG, USAGE, Usage
 from tautolog.cli.printing import count
+from tautolog.client import library as client_library
+from tautolog.demo.breaks import BREAKS
 
 if TYPE_CHECKING:
     from rich.console import Console
 
-    from tautolog.campaign.demo.run import Measurements
+    from tautolog.demo.run import Measurements
     from tautolog_checkers import Verdict
 
 EPILOG = "Names for --break: " + "; ".join(f"{name} ({what})" for name, what in BREAKS.items()) + "."
@@ -73,10 +74,10 @@ def _command(out: Path, brokers: int | None, defect: str | None) -> str:
 
 
 def _run(out: Path, brokers: int, defect: str | None, console: Console) -> Measurements:
-    from tautolog.campaign.demo.broker import BrokerStartError
+    from tautolog.demo.broker import BrokerStartError
 
     try:
-        from tautolog.campaign.demo.run import ForeignFolderError, run
+        from tautolog.demo.run import ForeignFolderError, run
     except ImportError as error:
         raise Usage(str(error)) from None
     try:

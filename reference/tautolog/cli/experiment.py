@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from tautolog.cli import client_library, printing
+from tautolog.cli import printing
 from tautolog.cli.errors import BUG, Usage
+from tautolog.client import library as client_library
 
 if TYPE_CHECKING:
     from tautolog.experiments.experiment import Experiment, Row, Settings
@@ -105,7 +106,7 @@ def _measure(found: Experiment, seed: int, combinations: Sequence[Settings]) -> 
     """Run the experiment, with a progress bar on a terminal."""
     from rich.progress import track
 
-    from tautolog.campaign.demo.broker import BrokerStartError
+    from tautolog.demo.broker import BrokerStartError
 
     console = printing.console(stderr=True)
     rows = found.run(seed, combinations)

@@ -8,9 +8,9 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.reading.link import ANSWER_MS, connect
 from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
 from tautolog.cli.topic import HELP
+from tautolog.client.reading.link import ANSWER_MS, connect
 from tautolog.core.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tautolog.core.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
 

@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from tautolog.cli import positions, printing
+from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.reading import groups, partitions
-from tautolog.cli.reading.link import CHANGE_MS, Link, connect
 from tautolog.cli.remote import TIMEOUT_SECONDS, Cluster, Failed, cluster_options, is_temporary, with_retries
 from tautolog.cli.topic import HELP
+from tautolog.client import positions
+from tautolog.client.reading import groups, partitions
+from tautolog.client.reading.link import CHANGE_MS, Link, connect
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import alter_share_group_offsets as share
 

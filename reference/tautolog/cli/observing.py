@@ -98,11 +98,11 @@ class Observing:
         elif self.console_write or self.console_store or self.console_config:
             raise Usage("--console-write, --console-store and --console-config need --console HOST:PORT")
         if self.console_config:
-            from tautolog.cli import client_config
+            from tautolog.client import configs as client_config
 
             client_config.split(client_config.read(Path(self.console_config)))
         if self.console_store:
-            from tautolog.cli.console import workers
+            from tautolog.console import workers
 
             workers.check(self.console_store)
 

@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from tautolog.cli import nulls, printing, records
+from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
 from tautolog.cli.topic import HELP
+from tautolog.client import nulls, records
 from tautolog.core.errors import ErrorCode
 
 if TYPE_CHECKING:

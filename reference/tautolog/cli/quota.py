@@ -9,8 +9,8 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.reading.link import ask_any
 from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
+from tautolog.client.reading.link import ask_any
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import alter_client_quotas as alter
 from tautolog.core.messages.describe_client_quotas import DescribeClientQuotasRequest

@@ -17,16 +17,17 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
-from tautolog.cli import client_library, printing
+from tautolog.cli import printing
 from tautolog.cli.check import check_one, print_verdict
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
 from tautolog.cli.topic import HELP, create_topic
+from tautolog.client import library as client_library
 
 if TYPE_CHECKING:
-    from tautolog.campaign.live.history_file import HistoryFile
-    from tautolog.campaign.live.load import Load
-    from tautolog.testing.chaos import Chaos
+    from tautolog.history.file import HistoryFile
+    from tautolog.local.chaos import Chaos
+    from tautolog.local.load.run import Load
 
 BROKERS: Final = 3
 OWN_CONFIGS: Final = ("acks", "auto.offset.reset", "client.id", "enable.auto.commit", "group.id", "group.instance.id")
@@ -74,7 +75,7 @@ def record(
     Exit codes: 0 holds, 1 violated, 2 unknown.
     """
     client_library.require()
-    from tautolog.campaign.live.history_file import HistoryFile
+    from tautolog.history.file import HistoryFile
     from tautolog_checkers.files import Options
 
     workload = Workload(f"tautolog-record-{secrets.token_hex(4)}", pairs(configs, "--config"), **options)
@@ -107,7 +108,7 @@ def record(
 
 def _faults(text: str) -> list[str]:
     """Read `--chaos`."""
-    from tautolog.testing.chaos import FAULTS
+    from tautolog.local.chaos import FAULTS
 
     context = click.get_current_context()
     for option in context.command.params:
@@ -123,8 +124,8 @@ def _faults(text: str) -> list[str]:
 
 def _run_with_chaos(faults: list[str], workload: Workload, recorder: HistoryFile) -> dict[str, int]:
     """Run the workload on new brokers. Their log is saved beside the history."""
+    from tautolog.local.chaos import Chaos
     from tautolog.testing.brokers import Kafka
-    from tautolog.testing.chaos import Chaos
 
     with tempfile.TemporaryDirectory(prefix="tautolog-") as folder, Kafka(BROKERS, folder=Path(folder)) as kafka:
         chaos, log = Chaos(kafka, faults, recorder), Path(folder) / "broker.log"
@@ -137,7 +138,7 @@ def _run_with_chaos(faults: list[str], workload: Workload, recorder: HistoryFile
 
 def _run(cluster: Cluster, workload: Workload, recorder: HistoryFile, chaos: Chaos | None = None) -> dict[str, int]:
     """Run the workload, and return the numbers of records."""
-    from tautolog.campaign.live.member import CONSUMING
+    from tautolog.local.load.member import CONSUMING
 
     with cluster.admin() as admin:
         made = create_topic(
@@ -163,9 +164,9 @@ def _connect(cluster: Cluster, workload: Workload, recorder: HistoryFile, stack:
     """Open the producers and the members of the group. `stack` closes them."""
     from kafka import TopicPartition
 
-    from tautolog.campaign.live.clients import PRODUCING
-    from tautolog.campaign.live.load import Load
-    from tautolog.campaign.live.member import CONSUMING
+    from tautolog.local.load.clients import PRODUCING
+    from tautolog.local.load.member import CONSUMING
+    from tautolog.local.load.run import Load
 
     acks = {"acks": -1 if workload.acks == "all" else 1, "enable_idempotence": workload.acks == "all"}
     producers = [

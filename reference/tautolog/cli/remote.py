@@ -21,9 +21,12 @@ from typing import IO, TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from tautolog.cli import client_config, client_library, printing, tunnel
-from tautolog.cli.connection import Connection
+from tautolog.cli import printing
 from tautolog.cli.errors import Usage
+from tautolog.client import configs as client_config
+from tautolog.client import library as client_library
+from tautolog.client import tunnel
+from tautolog.client.connection import Connection
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.security.scram import LoginError
 from tautolog.net.security import tls

@@ -86,7 +86,7 @@ def serve(
     observing.take(settings, brokers or 1)
     if brokers is not None:
         from tautolog.cli.main import main
-        from tautolog.net.brokers import Plan, serve_all
+        from tautolog.local.brokers import Plan, serve_all
 
         complaint = BrokerConfig.check(settings)
         if complaint is not None:

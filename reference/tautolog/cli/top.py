@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from rich.console import Group, RenderableType
     from rich.table import Table
 
-    from tautolog.cli.reading.overview import Reader, Row
+    from tautolog.client.reading.overview import Reader, Row
 
 TABLES: Final = {
     "brokers": ("broker", "address", "state", "leads", "replicas", "in_sync", "bytes", "rate"),
@@ -60,7 +60,7 @@ def top(*, cluster: Cluster, interval: float, metrics: list[tuple[str, int]], as
 
     A terminal is updated until Ctrl-C. A pipe gets the rows once, and each row begins with its kind.
     """
-    from tautolog.cli.reading.overview import Reader
+    from tautolog.client.reading.overview import Reader
 
     with contextlib.closing(Reader(cluster, metrics)) as reader:
         summary = reader.read().summary

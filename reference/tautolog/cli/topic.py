@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tautolog.cli import positions, printing
+from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import Cluster, Failed, cluster_options, error_in, pairs, with_retries
+from tautolog.client import positions
 from tautolog.core.errors import ErrorCode
 
 if TYPE_CHECKING:

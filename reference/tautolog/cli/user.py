@@ -11,8 +11,8 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.reading.link import CHANGE_MS, FIRST, Link, connect
 from tautolog.cli.remote import Cluster, Failed, cluster_options
+from tautolog.client.reading.link import CHANGE_MS, FIRST, Link, connect
 from tautolog.core.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     ScramCredentialDeletion,

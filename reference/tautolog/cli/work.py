@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from tautolog.cli import client_config, logs, printing
+from tautolog.cli import logs, printing
 from tautolog.cli.errors import DONE, USAGE, Usage
 from tautolog.cli.remote import Failed, command_config_option
+from tautolog.client import configs as client_config
 
 if TYPE_CHECKING:
     from tautolog.worker import Worker

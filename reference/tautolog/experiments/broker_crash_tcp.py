@@ -18,11 +18,11 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import KafkaAdminClient
 from kafka.errors import KafkaError
 
-from tautolog.campaign.demo.broker import Brokers
-from tautolog.campaign.live.clients import PATIENT, silence_client_log
+from tautolog.demo.broker import Brokers
 from tautolog.experiments import broker_crash
 from tautolog.experiments.broker_crash import ACKS, FAILURE, KILLED, LEADER, MIN_INSYNC, REPLICAS, UNCLEAN
 from tautolog.experiments.experiment import Row, Settings, spelled
+from tautolog.local.load.clients import PATIENT, silence_client_log
 
 VICTIM: Final = 2
 """The broker that leads all partitions and is killed."""

@@ -22,8 +22,7 @@ import attrs
 from kafka import KafkaProducer
 from kafka.admin import KafkaAdminClient
 
-from tautolog.campaign.demo.broker import Brokers
-from tautolog.campaign.live.clients import PATIENT, silence_client_log
+from tautolog.demo.broker import Brokers
 from tautolog.experiments import burst
 from tautolog.experiments.burst import (
     FACTOR,
@@ -39,6 +38,7 @@ from tautolog.experiments.burst import (
 )
 from tautolog.experiments.burst_worker import worker
 from tautolog.experiments.experiment import Row, Settings
+from tautolog.local.load.clients import PATIENT, silence_client_log
 
 BEGIN_S, BURST_S, LONGEST_S = 2, 10, 45
 """Seconds of normal load, seconds of the burst, and how long a group may take to catch up."""

@@ -20,8 +20,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListen
 from kafka import TopicPartition
 from kafka.admin import KafkaAdminClient
 
-from tautolog.campaign.demo.broker import Brokers
-from tautolog.campaign.live.clients import PATIENT, silence_client_log
+from tautolog.demo.broker import Brokers
 from tautolog.experiments import cut_off_consumer
 from tautolog.experiments.cut_off_consumer import (
     ACT_AFTER_S,
@@ -41,7 +40,8 @@ from tautolog.experiments.cut_off_consumer import (
     outcome,
 )
 from tautolog.experiments.experiment import Row, Settings
-from tautolog.net.proxy import Proxy
+from tautolog.local.load.clients import PATIENT, silence_client_log
+from tautolog.local.proxy import Proxy
 from tautolog.worker.watchdog import Watchdog
 
 LEADING, COORDINATING, THIRD = 1, 2, 3

@@ -16,8 +16,8 @@ from typing import Any, Final, NamedTuple
 
 from tautolog.core.broker import Broker
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.consumer_member import Place
-from tautolog.core.groups.share_group import ShareGroup
+from tautolog.core.groups.epoch_member import Place
+from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.metadata.publisher import Changes
 from tautolog.core.ports import Instant
 from tautolog.core.traffic import Traffic

@@ -17,8 +17,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from tautolog.testing.broker_process import BrokerError, lines_of
-from tautolog.testing.cluster import Cluster
+from tautolog.local.broker_process import BrokerError, lines_of
+from tautolog.local.cluster import Cluster
 
 PARENT_CHECK_S: Final = 1.0
 """How often the program looks whether its parent still runs. A forked child of pytest can keep the standard input open."""

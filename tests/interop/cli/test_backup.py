@@ -12,8 +12,9 @@ from support.command import command
 from support.logs import sealed
 from support.raw_client import PRODUCE, RawClient, produce_request
 from support.served import TIMEOUT_S
-from tautolog.cli import backup, backup_file, produce
+from tautolog.cli import backup, produce
 from tautolog.cli.errors import Usage
+from tautolog.client import backup_file
 from tautolog.core.records.record import build, records
 
 RECORDS = [

@@ -11,11 +11,11 @@ import pytest
 from click.testing import CliRunner
 
 from support.raw_client import RawClient
-from tautolog.cli.connection import receive
 from tautolog.cli.main import tautolog
-from tautolog.cli.reading.fetching import Fetcher
-from tautolog.cli.reading.link import connect
 from tautolog.cli.remote import Cluster
+from tautolog.client.connection import receive
+from tautolog.client.reading.fetching import Fetcher
+from tautolog.client.reading.link import connect
 
 
 @pytest.mark.parametrize("library", [SimpleNamespace(__version__="2.2.15"), None])

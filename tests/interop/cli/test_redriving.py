@@ -12,8 +12,8 @@ from click.testing import CliRunner
 from support.observed import commit, write
 from support.raw_client import PRODUCE, RawClient, produce_request
 from support.served import wait_for
-from tautolog.cli import redriving
 from tautolog.cli.main import tautolog
+from tautolog.client import redriving
 from tautolog.core.messages import delete_records, incremental_alter_configs
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest

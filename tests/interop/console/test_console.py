@@ -15,12 +15,12 @@ from support.observed import ATTACK, DEAD, ask, console_url, get, metrics_urls, 
 from support.raw_client import RawClient
 from support.served import wait_for
 from tautolog.cli import top
-from tautolog.cli.console.access import Access
-from tautolog.cli.console.application import Application
-from tautolog.cli.console.watch import Watch
 from tautolog.cli.main import tautolog
-from tautolog.cli.reading.overview import Reader
 from tautolog.cli.remote import Cluster, Failed
+from tautolog.client.reading.overview import Reader
+from tautolog.console.access import Access
+from tautolog.console.application import Application
+from tautolog.console.watch import Watch
 from tautolog.core.records.record import Record, records
 from tautolog.web import WebServer
 
@@ -44,7 +44,7 @@ def test_top_shows_topics_lag_and_clients(served):
 def test_top_says_that_groups_may_be_missing(served, monkeypatch):
     command = ["top", "--bootstrap", served.bootstrap, "--interval", "0.1"]
     assert "may be missing" not in CliRunner().invoke(tautolog, command).stderr
-    monkeypatch.setattr("tautolog.cli.reading.groups.LIST_GROUPS", (16, 99, 99))  # the broker lacks this version
+    monkeypatch.setattr("tautolog.client.reading.groups.LIST_GROUPS", (16, 99, 99))  # the broker lacks this version
     result = CliRunner().invoke(tautolog, command)
     assert "some groups may be missing" in result.stderr
     assert "topic\torders" in result.stdout

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tautolog.campaign.demo import defects
-from tautolog.campaign.demo.breaks import BREAKS
+from tautolog.demo import defects
+from tautolog.demo.breaks import BREAKS
 
 
 def demo(*arguments, folder):

@@ -1,9 +1,9 @@
 """Bugs in the core of the broker: logs, partitions and groups."""
 
 from tautolog.core.errors import ErrorCode
+from tautolog.core.groups.classic.rebalances import Rebalances
 from tautolog.core.groups.loading import Loading
 from tautolog.core.groups.offsets import Offsets
-from tautolog.core.groups.rebalances import Rebalances
 from tautolog.core.log.log import Log
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.messages.heartbeat import HeartbeatRequest

@@ -1,4 +1,4 @@
-"""A consume-process-produce loop with aiokafka. `tests/interop/clients/test_exactly_once.py` describes and runs it."""
+"""A consume-process-produce loop with aiokafka. `tests/interop/core/test_exactly_once.py` describes and runs it."""
 
 import asyncio
 import sys

@@ -1,4 +1,4 @@
-"""A consume-process-produce loop with librdkafka. `tests/interop/clients/test_exactly_once.py` describes and runs it."""
+"""A consume-process-produce loop with librdkafka. `tests/interop/core/test_exactly_once.py` describes and runs it."""
 
 import sys
 

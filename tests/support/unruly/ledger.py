@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 import attrs
 
-from tautolog.cli.dead_letter import DeadLetter
-from tautolog.cli.redriving import REDRIVEN
+from tautolog.client.dead_letter import DeadLetter
+from tautolog.client.redriving import REDRIVEN
 
 NAME, ORDER_ID = "name", "order-id"
 """The headers with the unique name of a message, and with the id that its topic gives it."""

@@ -8,8 +8,8 @@ from aiokafka import AIOKafkaConsumer, TopicPartition
 from aiokafka.admin import NewPartitions, RecordsToDelete
 from aiokafka.errors import InvalidPartitionsError, KafkaError, UnknownTopicOrPartitionError, for_code
 
-from tautolog.cli import redriving
-from tautolog.cli.dead_letter import DeadLetter
+from tautolog.client import redriving
+from tautolog.client.dead_letter import DeadLetter
 from tautolog.worker.kafka import Admin
 
 from .ledger import Log

@@ -8,7 +8,7 @@ import json
 import sys
 from functools import partial
 
-from tautolog.cli.redriving import REDRIVEN
+from tautolog.client.redriving import REDRIVEN
 from tautolog.worker import Reject, Retry, Worker
 
 from .ledger import ORDER_ID, Effect

@@ -7,11 +7,11 @@ from unittest.mock import Mock
 import pytest
 from kafka.errors import KafkaTimeoutError
 
-from tautolog.cli import positions, records
 from tautolog.cli.errors import Usage
-from tautolog.cli.positions import Position
 from tautolog.cli.produce import FLUSH_SECONDS, Sender
 from tautolog.cli.remote import Cluster, Failed, error_in, pairs
+from tautolog.client import positions, records
+from tautolog.client.positions import Position
 
 
 def record(**fields):

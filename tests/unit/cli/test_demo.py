@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from tautolog.campaign.demo import run as demo_run
 from tautolog.cli.demo import demo
+from tautolog.demo import run as demo_run
 
 SENT = [["send", "orders-0", [0, 7]]]
 READ = [["poll", {"orders-0": [[0, 7]]}]]

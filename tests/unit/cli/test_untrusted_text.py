@@ -5,7 +5,7 @@ import logging
 from tautolog.cli import logs
 from tautolog.cli.config_files import read_properties, read_settings
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.net.brokers import Plan, configure
+from tautolog.local.brokers import Plan, configure
 
 
 def test_comment_does_not_continue_in_the_next_line():

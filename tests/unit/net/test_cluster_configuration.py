@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tautolog.cli.serve import read_settings, syncing
-from tautolog.net.brokers import Plan, configure
+from tautolog.local.brokers import Plan, configure
 
 
 def test_restarted_broker_syncs_as_before(tmp_path):

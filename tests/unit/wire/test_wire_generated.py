@@ -4,9 +4,10 @@ from importlib import import_module
 from pathlib import Path
 
 import pytest
+from tools import messages as generate
 
 import tautolog.core.messages
-from tautolog.wire import apis, codec, generate, schema
+from tautolog.wire import apis, codec, schema
 
 FOLDER = Path(tautolog.core.messages.__file__).parent
 
@@ -37,7 +38,7 @@ StreamsGroupTopologyDescriptionUpdate 0-0, UnregisterController 0-0
 @pytest.mark.parametrize("name", schema.names())
 def test_generated_classes_are_up_to_date(name):
     written = (FOLDER / f"{name}.py").read_text(encoding="utf-8")
-    assert written == generate.render(schema.load(name)), "run: python -m tautolog.wire.generate"
+    assert written == generate.render(schema.load(name)), "run: python -m tools.messages"
 
 
 def test_every_generated_module_has_a_schema():

@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import cast
 
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.consumer_member import Place
-from tautolog.core.groups.share_states import Errors
+from tautolog.core.groups.epoch_member import Place
+from tautolog.core.groups.share.states import Errors
 from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.messages.alter_share_group_offsets import (
     AlterShareGroupOffsetsRequest,

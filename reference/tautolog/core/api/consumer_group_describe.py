@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from tautolog.core.api._described import answer_groups
-from tautolog.core.groups.consumer_group import ConsumerGroup
-from tautolog.core.groups.consumer_member import Place, by_topic
+from tautolog.core.groups.consumer.group import ConsumerGroup
+from tautolog.core.groups.epoch_member import Place, by_topic
 from tautolog.core.messages.consumer_group_describe import (
     Assignment,
     ConsumerGroupDescribeResponse,

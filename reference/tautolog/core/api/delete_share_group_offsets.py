@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import cast
 
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.share_group import ShareGroup
+from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.messages.delete_share_group_offsets import (
     DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsResponse,

@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import cast
 
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.classic_group import ClassicGroup, GroupState
-from tautolog.core.groups.members import Member
+from tautolog.core.groups.classic.group import ClassicGroup, GroupState
+from tautolog.core.groups.classic.members import Member
 from tautolog.core.messages.describe_groups import (
     DescribedGroup,
     DescribedGroupMember,

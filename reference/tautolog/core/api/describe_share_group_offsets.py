@@ -12,8 +12,8 @@ from typing import cast
 
 from tautolog.core.api._repeats import Level, once, too_often
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.consumer_member import Place, by_topic
-from tautolog.core.groups.share_offsets import Start, Starts
+from tautolog.core.groups.epoch_member import Place, by_topic
+from tautolog.core.groups.share.offsets import Start, Starts
 from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.messages.describe_share_group_offsets import (
     DescribeShareGroupOffsetsRequest,

@@ -8,7 +8,7 @@ from typing import cast
 from tautolog.core.api._repeats import once
 from tautolog.core.api._sliced import in_slices
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups import patterns
+from tautolog.core.groups.consumer import patterns
 from tautolog.core.messages.list_transactions import (
     ListTransactionsRequest,
     ListTransactionsResponse,

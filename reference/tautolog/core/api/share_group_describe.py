@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Any
 
 from tautolog.core.api._described import answer_groups
-from tautolog.core.groups.consumer_member import by_topic
-from tautolog.core.groups.share_group import ShareGroup
+from tautolog.core.groups.epoch_member import by_topic
+from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.messages.share_group_describe import (
     Assignment,
     DescribedGroup,

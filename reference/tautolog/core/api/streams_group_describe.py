@@ -10,9 +10,9 @@ from collections.abc import Collection, Iterable
 from typing import Any, cast
 
 from tautolog.core.api._described import answer_groups
-from tautolog.core.groups.consumer_member import Place
-from tautolog.core.groups.streams_group import StreamsGroup
-from tautolog.core.groups.streams_tasks import ACTIVE, STANDBY, by_subtopology
+from tautolog.core.groups.epoch_member import Place
+from tautolog.core.groups.streams.group import StreamsGroup
+from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, by_subtopology
 from tautolog.core.messages import streams_group_heartbeat as sent
 from tautolog.core.messages.streams_group_describe import (
     Assignment,

@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Mapping
 from itertools import islice
 from typing import Final, TypeAlias
 
-from tautolog.core.groups.consumer_member import Place, by_topic
+from tautolog.core.groups.epoch_member import Place, by_topic
 
 Readers: TypeAlias = Mapping[str, frozenset[bytes]]
 """The topics that each member reads, by id. The order of the members is important for `assign_ranges`."""

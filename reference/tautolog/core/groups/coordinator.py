@@ -14,23 +14,23 @@ from tautolog.core.backlog import Attempt, at_once
 from tautolog.core.channel import BrokerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.classic_group import ClassicGroup
-from tautolog.core.groups.classic_members import ClassicMembers
+from tautolog.core.groups.classic.group import ClassicGroup
+from tautolog.core.groups.classic.joining import Joining
+from tautolog.core.groups.classic.membership import Membership
+from tautolog.core.groups.classic.rebalances import Rebalances
+from tautolog.core.groups.consumer.classic_members import ClassicMembers
+from tautolog.core.groups.consumer.heartbeats import Heartbeats
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.group import Group
 from tautolog.core.groups.heartbeat_steps import HeartbeatSteps
-from tautolog.core.groups.heartbeats import Heartbeats
-from tautolog.core.groups.joining import Joining
 from tautolog.core.groups.loading import Loading
-from tautolog.core.groups.membership import Membership
 from tautolog.core.groups.offsets import Offsets, Position
-from tautolog.core.groups.rebalances import Rebalances
 from tautolog.core.groups.records import OffsetKey, group_key
-from tautolog.core.groups.share_group import ShareGroup
-from tautolog.core.groups.share_heartbeats import ShareHeartbeats
-from tautolog.core.groups.share_offsets import ShareOffsets
-from tautolog.core.groups.share_states import ShareStates
-from tautolog.core.groups.streams_heartbeats import StreamsHeartbeats
+from tautolog.core.groups.share.group import ShareGroup
+from tautolog.core.groups.share.heartbeats import ShareHeartbeats
+from tautolog.core.groups.share.offsets import ShareOffsets
+from tautolog.core.groups.share.states import ShareStates
+from tautolog.core.groups.streams.heartbeats import StreamsHeartbeats
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import Journal, Replay, partition_of
 from tautolog.core.metadata.names import OFFSETS_TOPIC

@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import ClassVar, Protocol
 
-from tautolog.core.groups.consumer_member import Assignment, Place, Subscription
-from tautolog.core.groups.consumer_records import ConsumerKey, Kind
+from tautolog.core.groups.consumer.records import ConsumerKey, Kind
+from tautolog.core.groups.epoch_member import Assignment, Place, Subscription
 from tautolog.core.groups.group import LAST_EPOCH, Group
 from tautolog.core.messages._base import Buffer
 from tautolog.core.protections import Protection

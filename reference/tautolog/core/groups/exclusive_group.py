@@ -16,8 +16,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 
-from tautolog.core.groups.consumer_member import NOTHING, Assignment, MemberState, Place, Subscription
 from tautolog.core.groups.epoch_group import EpochGroup
+from tautolog.core.groups.epoch_member import NOTHING, Assignment, MemberState, Place, Subscription
 from tautolog.core.protections import Protection
 
 

@@ -10,7 +10,8 @@ from typing import TypeAlias, TypeVar
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.consumer_member import (
+from tautolog.core.groups.classic.rebalances import Rebalances
+from tautolog.core.groups.epoch_member import (
     LEFT,
     LEFT_FOR_A_MOMENT,
     NOTHING,
@@ -21,7 +22,6 @@ from tautolog.core.groups.consumer_member import (
 )
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.heartbeat_steps import JOINING, HeartbeatSteps, Refused
-from tautolog.core.groups.rebalances import Rebalances
 from tautolog.core.groups.records import too_long
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import Journal

@@ -21,8 +21,8 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource, Value
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.assignors import Readers, Target
-from tautolog.core.groups.consumer_member import Subscription
 from tautolog.core.groups.epoch_group import EpochGroup
+from tautolog.core.groups.epoch_member import Subscription
 from tautolog.core.groups.sessions import Sessions
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import Journal

@@ -9,15 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from tautolog.core.groups.consumer_group import ConsumerGroup
-from tautolog.core.groups.consumer_records import ConsumerKey
+from tautolog.core.groups.consumer.group import ConsumerGroup
+from tautolog.core.groups.consumer.records import ConsumerKey
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.group import CommittedOffset, Group
 from tautolog.core.groups.records import GroupKey, OffsetKey, offset_key, read_group, read_key, read_offset
-from tautolog.core.groups.share_group import ShareGroup
-from tautolog.core.groups.share_records import ShareKey
-from tautolog.core.groups.streams_group import StreamsGroup
-from tautolog.core.groups.streams_records import StreamsKey
+from tautolog.core.groups.share.group import ShareGroup
+from tautolog.core.groups.share.records import ShareKey
+from tautolog.core.groups.streams.group import StreamsGroup
+from tautolog.core.groups.streams.records import StreamsKey
 from tautolog.core.messages._base import Buffer
 from tautolog.core.protections import Protection
 from tautolog.core.records.errors import RecordsError

@@ -15,14 +15,14 @@ from typing import Final
 from tautolog.core.backlog import Attempt, Backlog, at_once
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.classic_group import ClassicGroup, GroupState
-from tautolog.core.groups.consumer_member import Place
+from tautolog.core.groups.classic.group import ClassicGroup, GroupState
+from tautolog.core.groups.classic.rebalances import Rebalances
+from tautolog.core.groups.epoch_member import Place
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import CONSUMER, CommittedOffset, Group
 from tautolog.core.groups.open_offsets import OpenOffsets
-from tautolog.core.groups.rebalances import Rebalances
 from tautolog.core.groups.records import MAX_STRING, OffsetKey, offset_key, offset_value, too_long
-from tautolog.core.groups.share_group import ShareGroup
+from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import Journal, partition_of
 from tautolog.core.messages._base import ZERO_UUID

@@ -13,13 +13,13 @@ from __future__ import annotations
 from struct import Struct
 from typing import Final, NamedTuple
 
-from tautolog.core.groups.classic_group import ClassicGroup, GroupState
-from tautolog.core.groups.consumer_records import ConsumerKey, read_consumer_key
+from tautolog.core.groups.classic.group import ClassicGroup, GroupState
+from tautolog.core.groups.classic.members import Member
+from tautolog.core.groups.consumer.records import ConsumerKey, read_consumer_key
 from tautolog.core.groups.group import CommittedOffset
-from tautolog.core.groups.members import Member
 from tautolog.core.groups.reader import Reader
-from tautolog.core.groups.share_records import read_share_key
-from tautolog.core.groups.streams_records import read_streams_key
+from tautolog.core.groups.share.records import read_share_key
+from tautolog.core.groups.streams.records import read_streams_key
 from tautolog.core.messages._base import ZERO_UUID, Buffer
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.varint import write_compact_string

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from tautolog.core.groups.classic_group import ClassicGroup
-from tautolog.core.groups.consumer_group import ConsumerGroup
+from tautolog.core.groups.classic.group import ClassicGroup
+from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.group import Group
-from tautolog.core.groups.share_group import ShareGroup
-from tautolog.core.groups.streams_group import StreamsGroup
+from tautolog.core.groups.share.group import ShareGroup
+from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.partitioned import Partitioned
 
 

@@ -1,6 +1,6 @@
 """Kafka's requests and responses as typed classes with Kafka's names, one module for each API key.
 
-Generated from `tautolog/wire/schemas/` (`python -m tautolog.wire.generate`). The type of a field covers all
+Generated from `tautolog/wire/schemas/` (`python -m tools.messages`). The type of a field covers all
 versions. The codec knows which version has which fields. Import only the modules that you need: importing all of them
 makes the start of a broker slower.
 """

@@ -1,0 +1,1 @@
+"""Talks to any Kafka cluster: connections, configs, admin requests, reading, backup files. It never prints."""

@@ -1,0 +1,108 @@
+"""The file of a backup: JSON Lines, compressed with gzip.
+
+The first line describes the topic. Each following line is a record, as `consume --json` prints it. The last line has the number of
+records, and it is written only if the backup is complete. With this line and the checksum of gzip, `verify` notices a file that
+is cut or damaged. The functions keep one record in memory at a time.
+"""
+
+from __future__ import annotations
+
+import gzip
+import json
+import zlib
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import IO, Any, Final, NamedTuple
+
+import attrs
+from attrs.validators import deep_mapping, ge, instance_of
+
+from tautolog.cli.errors import Usage
+from tautolog.client import records
+
+FORMAT: Final = "tautolog-backup"
+VERSION: Final = 1
+_END: Final = b'{"records": '
+_COMPRESSION: Final = 3
+
+
+@attrs.frozen
+class Header:
+    """The saved topic. `configs` are those that were set on the topic itself."""
+
+    topic: str = attrs.field(validator=instance_of(str))
+    partitions: int = attrs.field(validator=[instance_of(int), ge(1)])
+    replication_factor: int = attrs.field(validator=[instance_of(int), ge(1)])
+    configs: dict[str, str] = attrs.field(validator=deep_mapping(instance_of(str), instance_of(str), instance_of(dict)))
+
+
+class Content(NamedTuple):
+    """The summary of a complete backup. No record is larger than `largest_bytes`. The times are None without timestamps."""
+
+    header: Header
+    records: int
+    largest_bytes: int
+    oldest_ms: int | None
+    newest_ms: int | None
+    all_have_keys: bool
+
+
+def write(file: IO[bytes], header: Header, consumed: Iterable[Any]) -> int:
+    """Write a backup with these records, and return their number."""
+    count = 0
+    with gzip.GzipFile("", "wb", _COMPRESSION, file) as out:
+        out.write(json.dumps({FORMAT: VERSION, **attrs.asdict(header)}).encode() + b"\n")
+        for record in consumed:
+            out.write(records.to_json(record))
+            count += 1
+        out.write(_END + b"%d}\n" % count)
+    return count
+
+
+def verify(file: IO[bytes], name: str) -> Content:
+    """Read the whole file. Raises `Usage` if it is not a complete backup."""
+    header = _header(next(_lines(file, name), b""), name)
+    count, largest, keys = 0, 0, True
+    times: list[int] = []
+    for record in read(file, name):
+        count += 1
+        if record.partition not in range(header.partitions):
+            raise Usage(f"{name} is damaged: line {count + 1} has no partition of the topic")
+        largest = max(largest, record.size)
+        keys = keys and record.key is not None
+        if record.timestamp is not None and record.timestamp >= 0:
+            times = [min([*times, record.timestamp]), max([*times, record.timestamp])]
+    return Content(header, count, largest, min(times, default=None), max(times, default=None), keys)
+
+
+def read(file: IO[bytes], name: str) -> Iterator[records.Outgoing]:
+    """Yield the records. Damage may raise `Usage` only after the last one, so call `verify` first."""
+    lines = islice(_lines(file, name), 1, None)
+    for count, line in enumerate(lines):
+        if line.startswith(_END):
+            if line != _END + b"%d}\n" % count or next(lines, None) is not None:
+                raise Usage(f"{name} is damaged: its end does not match its {count} records")
+            return
+        yield records.from_json(line, f"{name} is damaged: line {count + 2}")
+    raise Usage(f"{name} is incomplete: its end is missing")
+
+
+def _lines(file: IO[bytes], name: str) -> Iterator[bytes]:
+    file.seek(0)
+    try:
+        with gzip.GzipFile(fileobj=file, mode="rb") as lines:
+            yield from lines
+    except EOFError:
+        raise Usage(f"{name} is incomplete: its end is missing") from None
+    except (OSError, zlib.error) as error:
+        raise Usage(f"{name} is damaged or is not a backup: {error}") from None
+
+
+def _header(line: bytes, name: str) -> Header:
+    try:
+        fields = dict(json.loads(line))
+        if fields.pop(FORMAT) > VERSION:
+            raise Usage(f"{name} was written by a newer Tautolog: install that version to read it")
+        return Header(**fields)
+    except (ValueError, TypeError, KeyError):
+        raise Usage(f"{name} is damaged or is not a backup: its first line describes no topic") from None

@@ -1,0 +1,100 @@
+"""One record of a dead-letter topic, and what its headers say (KIP-1191).
+
+Any producer of the topic can write these headers. So they are only claims, and `redriving.py` checks them before it acts on them.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any, Final
+
+from attrs import frozen
+
+from tautolog.client import records
+
+ABOUT: Final = "__dlq.errors."
+ID: Final = "tautolog.id"
+OMITTED: Final = "tautolog.omitted"
+ORIGINAL: Final = "tautolog.original"
+"""A worker stores a dead letter that is too large as a stub. These two headers name its missing parts, and where they are."""
+NUMBER: Final = re.compile(r"\d{1,19}")
+
+
+@frozen
+class DeadLetter:
+    """A record of a dead-letter topic, with the data from its headers."""
+
+    record: Any
+    source: str
+    partition: int
+    offset: int
+    group: str
+    attempts: int | None
+    reason: str
+    id: str | None
+    omitted: str | None
+    """The parts of the message that a stub lacks, or None if this is no stub."""
+
+    @classmethod
+    def of(cls, record: Any) -> DeadLetter | None:
+        """Read the headers. Return None if they do not name the source of the record."""
+        found = {name: (value or b"").decode(errors="replace") for name, value in record.headers}
+        partition, offset = found.get(f"{ABOUT}partition", ""), found.get(f"{ABOUT}offset", "")
+        if not found.get(f"{ABOUT}topic") or not NUMBER.fullmatch(partition) or not NUMBER.fullmatch(offset):
+            return None
+        count = found.get(f"{ABOUT}delivery.count", "")
+        return cls(
+            record,
+            source=found[f"{ABOUT}topic"],
+            partition=int(partition),
+            offset=int(offset),
+            group=found.get(f"{ABOUT}group", ""),
+            attempts=int(count) if NUMBER.fullmatch(count) else None,
+            reason=found.get(f"{ABOUT}message", ""),
+            id=found.get(ID),
+            omitted=found.get(OMITTED, "value" if ORIGINAL in found else None),
+        )
+
+    @property
+    def place(self) -> str:
+        """The place of the dead letter."""
+        return f"{self.record.topic}:{self.record.partition}:{self.record.offset}"
+
+    @property
+    def origin(self) -> str:
+        """The place of the message."""
+        return f"{self.source}:{self.partition}:{self.offset}"
+
+    @property
+    def problem(self) -> str | None:
+        """The reason why it cannot be redriven. The dead letter of a share group can have only headers."""
+        if (self.id, self.omitted, self.record.key, self.record.value) != (None, None, None, None):
+            return None
+        return f"{self.place} is not sent, because it has no copy of its message; read it at {self.origin}"
+
+    def row(self) -> tuple[Any, ...]:
+        """The row of the list."""
+        key = None if self.record.key is None else self.record.key.decode(errors="replace")
+        reason = self.reason if self.omitted is None else f"{self.reason} [stub without {self.omitted}]"
+        return (self.record.partition, self.record.offset, self.origin, self.group, self.attempts, key, reason)
+
+    def field(self, name: str) -> str:
+        """Return the value of a field for `--filter`."""
+        if name == "key":
+            return (self.record.key or b"").decode(errors="replace")
+        about = {"topic": self.source, "group": self.group, "reason": self.reason}
+        headers = {header: (value or b"").decode(errors="replace") for header, value in self.record.headers}
+        return {**headers, **about}.get(name, "")
+
+    def document(self) -> dict[str, Any]:
+        """The record as in `consume --json`, with the data from its headers."""
+        source = {"topic": self.source, "partition": self.partition, "offset": self.offset}
+        about = {"source": source, "group": self.group, "attempts": self.attempts, "reason": self.reason, "id": self.id}
+        if self.omitted is not None:
+            about["omitted"] = self.omitted
+        return {**json.loads(records.to_json(self.record)), **about}
+
+    def header(self, name: str) -> bytes | None:
+        """The value of the last header with this name."""
+        return dict(self.record.headers).get(name)

@@ -1,0 +1,238 @@
+"""Reads the records of a topic in their order, for `consume`, `backup` and `dead-letters`.
+
+Any producer can store a header name that is no UTF-8, or a small batch that expands to gigabytes. The consumer of kafka-python
+fails on the first and fills the memory with the second. The broker's own decoder has a limit, so it reads the records here, one
+batch at a time. A byte of a header name that is no UTF-8 becomes U+FFFD, as in Kafka's Java client.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator
+from typing import Final, NamedTuple
+
+from tautolog.cli import printing
+from tautolog.cli.remote import TIMEOUT_SECONDS, Failed, is_temporary
+from tautolog.client import library as client_library
+from tautolog.client.reading import partitions
+from tautolog.client.reading.link import Link, Unanswered, Unsupported
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
+from tautolog.core.records.batch import MAGIC, OVERHEAD, Batch, check
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.records.record import Record, batch_records
+from tautolog.wire import fetched
+
+FETCH: Final = 1, 4, 12
+FETCH_BYTES, PARTITION_BYTES = 16 << 20, 1 << 20
+POLL_MS: Final = 500
+WAIT_SECONDS: Final = 60.0
+"""A read that has an end fails after this time without progress."""
+_MAGIC_AT: Final = 16
+
+
+class Fetched(NamedTuple):
+    """A record, with its place."""
+
+    topic: str
+    partition: int
+    offset: int
+    timestamp: int
+    key: bytes | None
+    value: bytes | None
+    headers: list[tuple[str, bytes | None]]
+
+
+class Gaps:
+    """Reports each batch that cannot be read, and lets the command fail at its end. So one batch does not hide the others."""
+
+    def __init__(self) -> None:
+        self._count = 0
+
+    def report(self, reason: str) -> None:
+        """Say that a batch is left out."""
+        self._count += 1
+        printing.problem(reason)
+
+    def fail_if_any(self) -> None:
+        """Raise `Failed` if a batch was left out."""
+        if self._count:
+            raise Failed(f"the result is incomplete, because {self._count} of the batches cannot be read")
+
+
+class Fetcher:
+    """Reads the partitions in `positions`, up to `ends` or without end. It follows a change of the leader.
+
+    A position is always the offset after the last record that was yielded, so a caller can stop at any record and commit it.
+    Nothing is left out in silence: `unreadable` is told of a batch that cannot be decoded, and `deleted` of records that the
+    cluster no longer has. The read continues after them, unless the function raises an exception.
+    """
+
+    def __init__(
+        self,
+        link: Link,
+        topic: str,
+        ends: dict[int, int] | None,
+        *,
+        committed: bool,
+        unreadable: Callable[[str], None],
+        deleted: Callable[[str], None] = printing.problem,
+    ) -> None:
+        self.positions: dict[int, int] = {}
+        self._link, self._topic, self._ends = link, topic, ends
+        self._committed = committed
+        self._unreadable, self._deleted = unreadable, deleted
+        self._leaders: dict[int, int] = {}
+        self._trouble = ""
+        """Why the last poll could not read a partition."""
+        self._stalled_seconds = 0.0
+        self._polls = 0
+
+    def unfinished(self) -> list[int]:
+        """The partitions that have not reached their end."""
+        ends = self._ends
+        return [index for index, offset in self.positions.items() if ends is None or offset < ends.get(index, 0)]
+
+    def read(self, starts: dict[int, int]) -> Iterator[Fetched]:
+        """Yield the records from these offsets to the ends."""
+        self.positions = dict(starts)
+        while self.unfinished():
+            yield from self.poll()
+
+    def poll(self) -> Iterator[Fetched]:
+        """Ask each leader once, and yield the records. Raises `Failed`."""
+        began, before = time.monotonic(), dict(self.positions)
+        wanted = self.unfinished()
+        if self._trouble or not self._leaders.keys() >= set(wanted):
+            self._find_leaders()
+        self._polls += 1
+        turn = self._polls % max(1, len(wanted))  # only the first partition of a request gets a large batch
+        led: dict[int, list[int]] = {}
+        for index in wanted[turn:] + wanted[:turn]:
+            led.setdefault(self._leaders.get(index, partitions.NOBODY), []).append(index)
+        for leader, indexes in led.items():
+            wait_ms = (
+                POLL_MS // len(led) ** 2 if self._stalled_seconds else 0
+            )  # an idle leader must not delay a busy one
+            for data in self._fetch(leader, indexes, wait_ms):
+                yield from self._records(data)
+        if self.positions != before:
+            self._stalled_seconds = 0.0
+            return
+        if self._trouble or not wanted:
+            threading.Event().wait(0.1)
+        self._stalled(time.monotonic() - began)
+
+    def _stalled(self, seconds: float) -> None:
+        before, self._stalled_seconds = self._stalled_seconds, self._stalled_seconds + seconds
+        if self._ends is not None and self._stalled_seconds > WAIT_SECONDS and (left := self.unfinished()):
+            place = f"partition {left[0]} gave no record at offset {self.positions[left[0]]} for {WAIT_SECONDS:g} s"
+            raise Failed(f"{place}: {self._trouble}" if self._trouble else place)
+        if self._trouble and before // TIMEOUT_SECONDS < self._stalled_seconds // TIMEOUT_SECONDS:
+            printing.problem(f"still waiting for records: {self._trouble}")
+
+    def _find_leaders(self) -> None:
+        self._trouble = ""
+        try:
+            metadata = self._link.metadata([self._topic])
+        except Unanswered as error:
+            self._trouble = error.message
+        else:
+            self._check(metadata.topics[0].error_code)
+            self._leaders = {index: leader for (_, index), leader in partitions.leaders(metadata).items()}
+
+    def _check(self, code: int) -> None:
+        if code:
+            self._trouble = self._link.cluster.refusal(f"topic {self._topic}", code, None)
+            if not is_temporary(code):
+                raise Failed(self._trouble)
+
+    def _fetch(self, leader: int, indexes: list[int], wait_ms: int) -> list[PartitionData]:
+        if leader == partitions.NOBODY:
+            self._trouble = self._trouble or f"partition {indexes[0]} has no leader"
+            return []
+        wanted = [
+            FetchPartition(i, fetch_offset=self.positions[i], partition_max_bytes=PARTITION_BYTES) for i in indexes
+        ]
+        body = FetchRequest(max_wait_ms=wait_ms, min_bytes=1, max_bytes=FETCH_BYTES, isolation_level=self._committed)
+        body.topics = [FetchTopic(self._topic, partitions=wanted)]
+        try:
+            answer = self._link.ask(leader, FETCH, body)
+        except Unsupported:
+            raise
+        except Unanswered as error:
+            self._link.silent.add(leader)
+            self._trouble = error.message
+            return []
+        self._check(answer.error_code)
+        return [data for one in answer.responses for data in one.partitions]
+
+    def _records(self, data: PartitionData) -> Iterator[Fetched]:
+        index = data.partition_index
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            self._start_again(index)
+            return
+        self._check(data.error_code)
+        end = float("inf") if self._ends is None else self._ends[index]
+        for first, following, records in _batches(data):
+            if following <= self.positions[index]:
+                continue
+            try:
+                for record in records if first < end else ():
+                    if self.positions[index] <= record.offset < end:
+                        self.positions[index] = record.offset + 1
+                        yield Fetched(self._topic, index, *record)
+            except RecordsError as error:
+                offsets = f"the offsets {max(first, self.positions[index])} to {following - 1}"
+                self._unreadable(f"partition {index} of {self._topic} has a damaged batch at {offsets}: {error}")
+            self.positions[index] = int(min(following, end))
+
+    def _start_again(self, index: int) -> None:
+        place = self._topic, index
+        start = partitions.offsets(self._link, {place: self._leaders[index]}, partitions.EARLIEST).get(place)
+        if start is None:
+            self._trouble = f"the leader of partition {index} does not say where it begins"
+            return
+        lost = f"partition {index} of {self._topic} no longer has offset {self.positions[index]}"
+        self._deleted(f"{lost}; reading continues at its first offset, {start}")
+        self.positions[index] = start
+
+
+def _batches(data: PartitionData) -> Iterator[tuple[int, int, Iterator[Record]]]:
+    """Yield the first offset of each batch, the offset after it, and its visible records. They are decoded when they are read."""
+    buffer = data.records or b""
+
+    def decoded(batch: Batch) -> Iterator[Record]:
+        if not check(buffer, batch.position, batch):
+            raise RecordsError("its checksum is wrong")
+        yield from batch_records(buffer, batch)
+
+    if len(buffer) > _MAGIC_AT and buffer[_MAGIC_AT] < MAGIC:
+        yield from _old_batches(bytes(buffer))
+        return
+    try:
+        for batch, visible in fetched.batches(data):
+            yield batch.base_offset, batch.next_offset, decoded(batch) if visible else iter(())
+    except RecordsError as error:
+        raise Failed(f"partition {data.partition_index} cannot be read: {error}") from None
+
+
+def _old_batches(buffer: bytes) -> Iterator[tuple[int, int, Iterator[Record]]]:
+    """Apache Kafka keeps records in the formats from before version 0.11. Only kafka-python can decode them."""
+    client_library.require()
+    from kafka.record import MemoryRecords
+
+    def decoded(entry: bytes) -> Iterator[Record]:
+        try:
+            for one in MemoryRecords(entry).next_batch():
+                yield Record(one.offset, -1 if one.timestamp is None else one.timestamp, one.key, one.value)
+        except Exception as error:  # noqa: BLE001  # each compression library has its own exceptions
+            raise RecordsError(str(error)) from None
+
+    at = 0
+    while (end := at + OVERHEAD + int.from_bytes(buffer[at + 8 : at + OVERHEAD])) <= len(buffer):
+        if end <= at + _MAGIC_AT or buffer[at + _MAGIC_AT] >= MAGIC:
+            return
+        yield 0, int.from_bytes(buffer[at : at + 8]) + 1, decoded(buffer[at:end])  # the header has only the last offset
+        at = end

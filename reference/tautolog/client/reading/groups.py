@@ -1,0 +1,149 @@
+"""Reads groups of all types: their state, their members, their offsets and their lag."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+import attrs
+
+from tautolog.client.reading.link import Link
+from tautolog.client.reading.partitions import Place
+from tautolog.core.errors import ErrorCode
+from tautolog.core.groups.classic.subscription import read_assignment
+from tautolog.core.messages import describe_share_group_offsets as share
+from tautolog.core.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from tautolog.core.messages.describe_groups import DescribeGroupsRequest
+from tautolog.core.messages.list_groups import ListGroupsRequest
+from tautolog.core.messages.offset_fetch import OffsetFetchRequest
+from tautolog.core.messages.share_group_describe import ShareGroupDescribeRequest
+from tautolog.core.messages.streams_group_describe import StreamsGroupDescribeRequest
+from tautolog.core.records.errors import RecordsError
+
+LIST_GROUPS: Final = 16, 0, 5
+OFFSET_FETCH: Final = 9, 2, 7
+SHARE_OFFSETS: Final = 90, 0, 1
+DESCRIBE: Final[dict[str, Any]] = {
+    "classic": ((15, 0, 5), DescribeGroupsRequest),
+    "consumer": ((69, 0, 1), ConsumerGroupDescribeRequest),
+    "share": ((77, 1, 1), ShareGroupDescribeRequest),
+    "streams": ((89, 0, 1), StreamsGroupDescribeRequest),
+}
+"""The API and the request for each type of group."""
+
+
+@attrs.define
+class Group:
+    """One group. `error` is the reason why its members or offsets are missing.
+
+    A share group commits no offsets. Its `offsets` are its start offsets, and its coordinator computes the `share_lags`.
+    """
+
+    name: str
+    coordinator: int
+    type: str
+    state: str
+    protocol: str | None = None
+    members: list[dict[str, Any]] = attrs.Factory(list)
+    offsets: dict[Place, int] = attrs.Factory(dict)
+    share_lags: dict[Place, int] = attrs.Factory(dict)
+    error: int = 0
+
+    def document(self, ends: dict[Place, int]) -> dict[str, Any]:
+        """Describe the group. Read the `ends` of the partitions after the group, so that no lag is too small."""
+        owners = {place: member["member"] for member in self.members for place in member["partitions"]}
+        partitions = []
+        for place, offset in sorted(self.offsets.items()):
+            end = ends.get(place)
+            partitions.append(
+                {
+                    "topic": place[0],
+                    "partition": place[1],
+                    "committed": offset,
+                    "end": end,
+                    "lag": self.share_lags.get(place, None if end is None else max(end - offset, 0)),
+                    "member": owners.get(f"{place[0]}:{place[1]}"),
+                }
+            )
+        about = {"group": self.name, "state": self.state, "type": self.type, "protocol": self.protocol}
+        return about | {"members": self.members, "partitions": partitions}
+
+
+def listed(link: Link, nodes: Iterable[int]) -> tuple[list[Group], int]:
+    """The groups of these brokers, without members and offsets, and an error code if some may be missing."""
+    found, error = {}, 0
+    for node_id in nodes:
+        answer = link.maybe(node_id, LIST_GROUPS, ListGroupsRequest())
+        error = error or _error(answer)
+        for one in answer.groups if answer else ():
+            found[one.group_id] = Group(one.group_id, node_id, one.group_type.lower() or "classic", one.group_state)
+    return [found[name] for name in sorted(found)], error
+
+
+def read(link: Link, group: Group) -> Group:
+    """Add the members and the offsets to a listed group."""
+    if group.type in DESCRIBE:
+        api, request = DESCRIBE[group.type]
+        answer = link.maybe(group.coordinator, api, request([group.name]))
+        if _usable(group, found := answer and answer.groups[0]):
+            group.state = found.group_state
+            group.protocol = getattr(found, "protocol_data", None) or getattr(found, "assignor_name", None)
+            group.members = [_member(group.type, found, member) for member in found.members]
+    if group.type == "share":
+        _read_share_offsets(link, group)
+    elif _usable(group, found := link.maybe(group.coordinator, OFFSET_FETCH, OffsetFetchRequest(group.name, None))):
+        group.offsets = {
+            (topic.name, part.partition_index): part.committed_offset
+            for topic in found.topics
+            for part in topic.partitions
+            if part.committed_offset >= 0
+        }
+    return group
+
+
+def _error(answer: Any) -> int:
+    return ErrorCode.COORDINATOR_NOT_AVAILABLE if answer is None else int(answer.error_code)
+
+
+def _usable(group: Group, answer: Any) -> bool:
+    error = _error(answer)
+    group.error = group.error or error
+    return not error
+
+
+def _read_share_offsets(link: Link, group: Group) -> None:
+    body = share.DescribeShareGroupOffsetsRequest([share.DescribeShareGroupOffsetsRequestGroup(group.name, None)])
+    answer = link.maybe(group.coordinator, SHARE_OFFSETS, body)
+    if _usable(group, found := answer and answer.groups[0]):
+        for topic in found.topics:
+            for part in topic.partitions:
+                if not part.error_code and part.start_offset >= 0:
+                    group.offsets[topic.topic_name, part.partition_index] = part.start_offset
+                    if part.lag >= 0:
+                        group.share_lags[topic.topic_name, part.partition_index] = part.lag
+
+
+def _member(kind: str, group: Any, member: Any) -> dict[str, Any]:
+    return {
+        "member": member.member_id,
+        "instance": getattr(member, "group_instance_id", None) or getattr(member, "instance_id", None),
+        "client": member.client_id,
+        "host": member.client_host,
+        "partitions": [f"{topic}:{index}" for topic, index in _assigned(kind, group, member)],
+    }
+
+
+def _assigned(kind: str, group: Any, member: Any) -> list[Place]:
+    if kind == "classic":
+        try:
+            return read_assignment(member.member_assignment) if group.protocol_type == "consumer" else []
+        except RecordsError:  # the leader of a classic group can send any bytes
+            return []
+    if kind == "streams":
+        sources = {
+            part.subtopology_id: [*part.source_topics, *(topic.name for topic in part.repartition_source_topics)]
+            for part in (group.topology and group.topology.subtopologies) or ()
+        }
+        tasks = member.assignment.active_tasks
+        return [(name, i) for task in tasks for name in sources.get(task.subtopology_id, ()) for i in task.partitions]
+    return [(topic.topic_name, index) for topic in member.assignment.topic_partitions for index in topic.partitions]

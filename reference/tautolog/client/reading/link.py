@@ -1,0 +1,128 @@
+"""Sends requests to single brokers, over connections of its own.
+
+The public methods of kafka-python are not enough: they cannot ask a follower, they know only classic groups, they lack some APIs and
+drop the error messages of others, and one broker that is down fails a whole call. So the messages are those of `tautolog.wire`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from typing import Any, Final
+
+from tautolog.cli.remote import BROKEN, Cluster, Failed
+from tautolog.client.connection import Api
+from tautolog.core.messages._base import Message
+from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+
+METADATA: Final = 3, 4, 12
+ANSWER_MS: Final = 5000
+CHANGE_MS: Final = 30_000
+"""The timeout for a request that may wait for the controller."""
+FIRST: Final = -2
+"""In place of a node id: the broker that answered at a bootstrap address."""
+
+
+class Unanswered(Failed):
+    """A broker did not answer a request."""
+
+
+class Unsupported(Unanswered):
+    """A broker does not know a request."""
+
+
+@contextmanager
+def connect(cluster: Cluster, answer_ms: int = ANSWER_MS) -> Iterator[Link]:
+    """Open a link, and close it at the end. `answer_ms` is the timeout for each answer."""
+    with closing(Link(cluster, answer_ms)) as link:
+        yield link
+
+
+def ask_any(cluster: Cluster, api: Api, body: Message) -> Any:
+    """Send one request to any broker, and return its answer."""
+    with connect(cluster, CHANGE_MS) as link:
+        return link.ask(FIRST, api, body)
+
+
+class Link:
+    """The connections to the brokers of a cluster, for one thread. The first call of `metadata` finds their addresses.
+
+    `silent` has the brokers that did not answer since the last `metadata`. They are not asked again, so a broker that hangs costs
+    one timeout.
+    """
+
+    def __init__(self, cluster: Cluster, answer_ms: int) -> None:
+        self.cluster = cluster
+        self.silent: set[int] = set()
+        self._answer_ms = answer_ms
+        address, connection = cluster.first_connection(answer_ms)
+        self._addresses = {FIRST: address}
+        self._connections = {FIRST: connection}
+
+    def close(self) -> None:
+        """Close the connections."""
+        while self._connections:
+            self._connections.popitem()[1].close()
+
+    def metadata(self, topics: list[str] | None = None) -> MetadataResponse:
+        """Return the brokers, and these topics or all. Raises `Unanswered` if no broker answers."""
+        nodes = sorted(self._addresses, key=lambda node_id: node_id in self.silent)
+        self.silent = set()
+        wanted = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
+        for node_id in nodes:
+            body = MetadataRequest(wanted, allow_auto_topic_creation=False)
+            found: MetadataResponse | None = self.maybe(node_id, METADATA, body)
+            if found is not None:
+                self._learn({one.node_id: (one.host, one.port) for one in found.brokers})
+                return found
+        raise Unanswered(f"no broker of {self.cluster} answers")
+
+    def _learn(self, addresses: dict[int, tuple[str, int]]) -> None:
+        for node_id, address in addresses.items():
+            if self._addresses.get(node_id) != address:
+                self._drop(node_id)
+                self._addresses[node_id] = address
+            if self._addresses.get(FIRST) == address:  # one broker needs one connection, and costs one timeout
+                del self._addresses[FIRST]
+                self._drop(node_id)
+                if FIRST in self._connections:
+                    self._connections[node_id] = self._connections.pop(FIRST)
+
+    def maybe(self, node_id: int, api: Api, body: Message) -> Any:
+        """Return the answer of a broker, or None."""
+        if node_id in self.silent:
+            return None
+        try:
+            return self.ask(node_id, api, body)
+        except Unsupported:
+            return None
+        except Unanswered:
+            self.silent.add(node_id)
+            return None
+
+    def ask(self, node_id: int, api: Api, body: Message) -> Any:
+        """Return the answer of a broker. Raises `Unanswered`. `FIRST` can be asked only before `metadata`.
+
+        A broker closes a connection that is idle, or whose login has expired. Then the request is sent again on a new one. This is
+        never done for `FIRST`, which gets the requests that change a cluster.
+        """
+        broker = str(self.cluster) if node_id == FIRST else f"broker {node_id} of {self.cluster}"
+        if node_id not in self._addresses:
+            raise Unanswered(f"{broker} has no known address")
+        reused = node_id in self._connections
+        try:
+            if not reused:
+                self._connections[node_id] = self.cluster.connection(self._addresses[node_id], self._answer_ms)
+            version = self._connections[node_id].version(api)
+            if version is None:
+                raise Unsupported(f"{broker} is too old for {type(body).__name__}")
+            return self._connections[node_id].ask(api[0], version, body)
+        except BROKEN as error:
+            self._drop(node_id)
+            if reused and node_id != FIRST and not isinstance(error, TimeoutError):
+                return self.ask(node_id, api, body)
+            raise Unanswered(f"{broker} does not answer: {error}") from None
+
+    def _drop(self, node_id: int) -> None:
+        if node_id in self._connections:
+            self._connections.pop(node_id).close()

@@ -1,0 +1,176 @@
+"""Reads brokers and partitions. A value is None if its broker does not answer, or if the user may not see it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import groupby
+from typing import Any, Final
+
+import attrs
+
+from tautolog.client.reading.link import Link, Unanswered, Unsupported
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import describe_quorum as quorum
+from tautolog.core.messages.describe_cluster import DescribeClusterRequest
+from tautolog.core.messages.describe_log_dirs import DescribeLogDirsRequest
+from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.core.messages.metadata import MetadataResponse
+
+Place = tuple[str, int]
+"""A topic and a partition."""
+
+LIST_OFFSETS: Final = 2, 2, 7
+DESCRIBE_LOG_DIRS: Final = 35, 1, 4
+DESCRIBE_QUORUM: Final = 55, 0, 1
+DESCRIBE_CLUSTER: Final = 60, 2, 2
+NOBODY: Final = -1
+"""The active controller if there is none, because most controllers are down."""
+CONSUMER, ANY_REPLICA = -1, -2
+"""The replica id of a consumer, and that of a tool that asks any replica for its end offset."""
+LATEST, EARLIEST = -1, -2
+AT_ONCE: Final = 1000
+"""The number of partitions in one request. A larger request would delay the other clients of the broker."""
+
+
+@attrs.frozen
+class Partition:
+    """One partition. `lag` has the number of missing records of each follower."""
+
+    topic: str
+    index: int
+    leader: int
+    replicas: list[int]
+    in_sync: list[int]
+    lag: dict[int, int | None]
+
+    @property
+    def place(self) -> Place:
+        """The topic and the index."""
+        return self.topic, self.index
+
+    @property
+    def healthy(self) -> bool:
+        """Whether it has a leader and every replica is in sync."""
+        return self.leader >= 0 and set(self.in_sync) == set(self.replicas)
+
+
+@attrs.frozen
+class View:
+    """The state of the cluster at one moment. `controller` is the active controller, or `NOBODY`. A broker that is down is None."""
+
+    cluster_id: str | None
+    controller: int
+    brokers: dict[int, Any]
+    partitions: list[Partition]
+
+    def nodes(self) -> list[dict[str, Any]]:
+        """Describe each broker that is registered or has replicas, and the active controller."""
+        known = ({*self.brokers, self.controller} - {NOBODY}).union(*(one.replicas for one in self.partitions))
+        found = []
+        for node_id in sorted(known):
+            held = [partition for partition in self.partitions if node_id in partition.replicas]
+            broker = self.brokers.get(node_id)
+            found.append(
+                {
+                    "broker": node_id,
+                    "address": None if broker is None else f"{broker.host}:{broker.port}",
+                    "rack": None if broker is None else broker.rack,
+                    "state": "controller" if node_id == self.controller else "down" if broker is None else "up",
+                    "leads": sum(partition.leader == node_id for partition in held),
+                    "replicas": len(held),
+                    "in_sync": sum(node_id in partition.in_sync for partition in held),
+                    "lag": None if broker is None else sum(partition.lag.get(node_id) or 0 for partition in held),
+                }
+            )
+        return found
+
+
+def look(link: Link) -> View:
+    """Read the brokers, the leaders and the followers."""
+    metadata = link.metadata()
+    states = _states(metadata)
+    brokers: dict[int, Any] = {}
+    ends = {}
+    for broker in metadata.brokers:
+        node_id = broker.node_id
+        copied = [at for at, state in states.items() if len(state.replica_nodes) > 1 and node_id in state.replica_nodes]
+        ends[node_id] = _offsets_of(link, node_id, copied, LATEST, ANY_REPLICA)
+        registered = link.maybe(node_id, DESCRIBE_CLUSTER, DescribeClusterRequest(include_fenced_brokers=True))
+        for other in registered.brokers if registered else ():
+            brokers.setdefault(other.broker_id, None)
+        brokers[node_id] = None if node_id in link.silent else broker
+    partitions = []
+    for place, state in sorted(states.items()):
+        end = ends.get(state.leader_id, {}).get(place)
+        lag = {}
+        for node_id in state.replica_nodes:
+            if node_id != state.leader_id:
+                own = ends.get(node_id, {}).get(place)
+                lag[node_id] = None if own is None or end is None else max(0, end - own)
+        partitions.append(Partition(*place, state.leader_id, state.replica_nodes, state.isr_nodes, lag))
+    return View(metadata.cluster_id, _controller(link, metadata), brokers, partitions)
+
+
+def leaders(metadata: MetadataResponse) -> dict[Place, int]:
+    """The leader of each partition."""
+    return {place: state.leader_id for place, state in _states(metadata).items()}
+
+
+def offsets(link: Link, led_by: dict[Place, int], timestamp: int, *, committed: bool = False) -> dict[Place, int]:
+    """Ask the leaders for the offsets at a time, or for `LATEST` or `EARLIEST`. Partitions without an answer are left out."""
+    found: dict[Place, int] = {}
+    for leader in set(led_by.values()) - {NOBODY}:
+        led = [place for place, node_id in led_by.items() if node_id == leader]
+        found |= _offsets_of(link, leader, led, timestamp, CONSUMER, int(committed))
+    return found
+
+
+def sizes(link: Link, nodes: Iterable[int]) -> dict[int, dict[Place, int]]:
+    """The bytes of the replicas on each broker that answers."""
+    found = {}
+    for node_id in nodes:
+        answer = link.maybe(node_id, DESCRIBE_LOG_DIRS, DescribeLogDirsRequest(None))
+        if answer and answer.results:
+            found[node_id] = {
+                (topic.name, part.partition_index): part.partition_size
+                for folder in answer.results
+                for topic in folder.topics
+                for part in topic.partitions
+                if not part.is_future_key
+            }
+    return found
+
+
+def _states(metadata: MetadataResponse) -> dict[Place, Any]:
+    return {(topic.name or "", state.partition_index): state for topic in metadata.topics for state in topic.partitions}
+
+
+def _offsets_of(
+    link: Link, node_id: int, places: list[Place], timestamp: int, replica_id: int, isolation: int = 0
+) -> dict[Place, int]:
+    found: dict[Place, int] = {}
+    places = sorted(places)
+    for first in range(0, len(places), AT_ONCE):
+        topics = [
+            ListOffsetsTopic(name, [ListOffsetsPartition(index, -1, timestamp) for _, index in of_topic])
+            for name, of_topic in groupby(places[first : first + AT_ONCE], lambda place: place[0])
+        ]
+        answer = link.maybe(node_id, LIST_OFFSETS, ListOffsetsRequest(replica_id, isolation, topics))
+        for topic in answer.topics if answer else ():
+            found |= {(topic.name, one.partition_index): one.offset for one in topic.partitions if not one.error_code}
+    return found
+
+
+def _controller(link: Link, metadata: MetadataResponse) -> int:
+    """Return the leader of the metadata quorum."""
+    node_id = next((broker.node_id for broker in metadata.brokers if broker.node_id not in link.silent), NOBODY)
+    topic = quorum.DescribeQuorumRequestTopicData("__cluster_metadata", [quorum.DescribeQuorumRequestPartitionData(0)])
+    try:
+        answer = link.ask(node_id, DESCRIBE_QUORUM, quorum.DescribeQuorumRequest([topic]))
+    except Unsupported:  # a Kafka with ZooKeeper
+        return metadata.controller_id
+    except Unanswered:
+        return NOBODY
+    if answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+        return metadata.controller_id
+    return next((one.leader_id for topic in answer.topics for one in topic.partitions if not one.error_code), NOBODY)

@@ -1,0 +1,270 @@
+"""Searches the records of a topic, one page at a time.
+
+A search reads forward from a position, or backward from the end. It joins no group, and sees only committed records. The records of
+several partitions are merged by their time. A page ends when it is full or when its time is over. It returns the ranges of offsets
+that are left, and the next page continues there. So all pages together have each matching record exactly once.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import time
+from collections import deque
+from collections.abc import Iterable, Iterator
+from typing import Any, Final, NamedTuple
+
+import attrs
+
+from tautolog.cli.remote import Failed
+from tautolog.client.positions import Position
+from tautolog.client.reading import partitions
+from tautolog.client.reading.fetching import FETCH
+from tautolog.client.reading.link import Link
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
+from tautolog.core.records.batch import Batch
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.records.record import Record, batch_records
+from tautolog.wire import fetched
+
+PAGE: Final = 50
+SECONDS: Final = 3.0
+AT_ONCE: Final = 200
+"""The number of partitions in one fetch."""
+FETCH_BYTES, PARTITION_BYTES = 2 << 20, 256 << 10
+SHOWN_BYTES: Final = 64 << 10
+"""A result keeps this much of a key, of a value, and of all headers together."""
+
+Ranges = dict[int, tuple[int, int]]
+"""For each partition: the first offset, and the offset after the last one."""
+
+
+class Query(NamedTuple):
+    """A search. A record matches if its key contains `key` and its value contains `text`. `left` comes from the last page."""
+
+    topic: str
+    start: Position = Position("latest")
+    partition: int | None = None
+    key: bytes = b""
+    text: bytes = b""
+    left: Ranges | None = None
+
+
+class Found(NamedTuple):
+    """A record, with its place. `size` is that of the whole value. `cut` says that a part is missing."""
+
+    topic: str
+    partition: int
+    offset: int
+    timestamp: int
+    key: bytes | None
+    value: bytes | None
+    headers: list[tuple[str, bytes | None]]
+    size: int
+    cut: bool
+
+
+class Page(NamedTuple):
+    """The matching records, the number of offsets that are done, the rest, and the reasons for gaps."""
+
+    records: list[Found]
+    searched: int
+    left: Ranges
+    problems: list[str]
+
+
+@attrs.define
+class _Scan:
+    """One partition. The offsets from `low` to `high` are not done.
+
+    Kafka reads only forward. So a backward search reads a window of `width` offsets before `high`, and keeps the last matches.
+    """
+
+    index: int
+    leader: int
+    low: int
+    high: int
+    position: int = 0
+    width: int = 16
+    matches: deque[Found] = attrs.Factory(deque)
+    rank: float = -math.inf
+    """The place of the last match in the result. It never decreases, even if timestamps do. So the offsets stay in order."""
+    reached: float = -math.inf
+    edge: float = -math.inf
+    """The highest rank of all read records, and of those that are done."""
+    finished: bool = False
+
+
+class Search:
+    """The search for one page. Raises `Failed` if the topic cannot be read."""
+
+    def __init__(self, link: Link, query: Query) -> None:
+        self._link = link
+        self._query = query
+        self._backward = query.start.kind == "latest"
+        self._sign = -1 if self._backward else 1
+        self._best: list[tuple[float, int, int, Found]] = []
+        self._problems: dict[str, None] = {}
+        self._scans = self._open()
+
+    def page(self, seconds: float = SECONDS) -> Page:
+        """Read until the page is full. After `seconds`, stop as soon as any offsets are done."""
+        deadline, before = time.monotonic() + seconds, self._left()
+        waiting = deque(sorted(self._scans.values(), key=lambda scan: scan.leader))
+        for scan in waiting:
+            self._next_window(scan)
+        while waiting:
+            asked = [waiting.popleft()]
+            while waiting and waiting[0].leader == asked[0].leader and len(asked) < AT_ONCE:
+                asked.append(waiting.popleft())
+            self._fetch(asked)
+            waiting += filter(self._continues, [*asked[1:], asked[0]])  # only the first one gets a large batch
+            if time.monotonic() > deadline and self._left() < before:
+                break
+        left = {index: (scan.low, scan.high) for index, scan in self._scans.items() if scan.low < scan.high}
+        return Page([entry[-1] for entry in self._best], before - self._left(), left, list(self._problems)[:5])
+
+    def _left(self) -> int:
+        return sum(scan.high - scan.low for scan in self._scans.values())
+
+    def _open(self) -> dict[int, _Scan]:
+        link, query = self._link, self._query
+        metadata = link.metadata([query.topic])
+        if error := metadata.topics[0].error_code:
+            raise Failed(link.cluster.refusal(f"topic {query.topic}", error, None))
+        leaders = {at: node for at, node in partitions.leaders(metadata).items() if query.partition in {None, at[1]}}
+        if not leaders:
+            raise Failed(f"topic {query.topic} has no partition {query.partition}")
+        starts = partitions.offsets(link, leaders, partitions.EARLIEST)
+        ends = partitions.offsets(link, leaders, partitions.LATEST, committed=True)
+        kind, value = query.start
+        at_time = partitions.offsets(link, leaders, max(0, value)) if kind == "time" else starts
+        scans = {}
+        for place, leader in leaders.items():
+            index = place[1]
+            if place not in starts or place not in ends or place not in at_time:
+                self._problems[f"partition {index} is left out, because its leader does not answer"] = None
+                continue
+            end = ends[place]
+            first = {"offset": value, "tail": end - value, "time": end if at_time[place] < 0 else at_time[place]}
+            low, high = (first.get(kind, 0), end) if query.left is None else query.left.get(index, (0, 0))
+            low, high = max(low, starts[place]), min(high, end)
+            if low < high:
+                scans[index] = _Scan(index, leader, low, high)
+        return scans
+
+    def _continues(self, scan: _Scan) -> bool:
+        if scan.finished or scan.low >= scan.high:
+            return False
+        return len(self._best) < PAGE or scan.edge < self._best[-1][0]
+
+    def _next_window(self, scan: _Scan) -> None:
+        scan.width = 2 * scan.width
+        scan.position = max(scan.low, scan.high - scan.width) if self._backward else scan.low
+        scan.matches = deque(maxlen=PAGE + 1)
+
+    def _fetch(self, asked: list[_Scan]) -> None:
+        wanted = [FetchPartition(s.index, fetch_offset=s.position, partition_max_bytes=PARTITION_BYTES) for s in asked]
+        for data in _fetch(self._link, asked[0].leader, self._query.topic, wanted):
+            scan = self._scans[data.partition_index]
+            if data.error_code:  # retention has deleted the records; the next page asks for the new start
+                scan.finished = True
+            if scan.finished:
+                continue
+            before = scan.position
+            self._read(scan, data)
+            if scan.position == before and scan is asked[0]:  # compaction has removed the remaining records
+                scan.position = scan.high
+            if not self._backward or scan.position >= scan.high:
+                self._merge(scan)
+
+    def _read(self, scan: _Scan, data: PartitionData) -> None:
+        """Collect the matches from `position` on."""
+        key, text = self._query.key, self._query.text
+        for batch, visible in _batches(data):
+            try:
+                for record in batch_records(data.records or b"", batch) if visible else ():
+                    if not scan.position <= record.offset < scan.high:
+                        continue
+                    if key in (record.key or b"") and text in (record.value or b""):
+                        scan.matches.append(_found(self._query.topic, scan.index, record))
+                        if not self._backward and len(scan.matches) > PAGE:
+                            scan.position = record.offset + 1
+                            return
+                    scan.reached = max(scan.reached, self._sign * record.timestamp)
+            except RecordsError as error:
+                self._problems[f"partition {scan.index} is unreadable at offset {batch.base_offset}: {error}"] = None
+            scan.position = max(scan.position, min(batch.next_offset, scan.high))
+            if scan.position >= scan.high:
+                return
+
+    def _merge(self, scan: _Scan) -> None:
+        """Add the matches to the page. A match that does not fit is left for the next page, with all that follows it."""
+        if self._backward:
+            scan.high = max(scan.low, scan.high - scan.width)
+            scan.matches.reverse()
+        else:
+            scan.low = scan.position
+        scan.edge = scan.reached
+        for found in scan.matches:
+            scan.rank = max(scan.rank, self._sign * found.timestamp)
+            self._best.append((scan.rank, scan.index, self._sign * found.offset, found))
+        self._best.sort()
+        while len(self._best) > PAGE:
+            found = self._best.pop()[-1]
+            other = self._scans[found.partition]
+            other.finished = True
+            other.low, other.high = (other.low, found.offset + 1) if self._backward else (found.offset, other.high)
+        self._next_window(scan)
+
+
+def whole(link: Link, topic: str, places: Iterable[tuple[int, int]]) -> Iterator[Found]:
+    """Yield the uncut records at these partitions and offsets, if they exist. Raises `Failed`."""
+    leaders = partitions.leaders(link.metadata([topic]))
+    for index, offset in sorted(place for place in places if (topic, place[0]) in leaders):
+        wanted = FetchPartition(index, fetch_offset=offset, partition_max_bytes=1)  # the first batch is always whole
+        (data,) = _fetch(link, leaders[topic, index], topic, [wanted])
+        for batch, visible in _batches(data):
+            with contextlib.suppress(RecordsError):
+                for record in batch_records(data.records or b"", batch) if visible else ():
+                    if record.offset == offset:
+                        yield Found(topic, index, *record, len(record.value or b""), cut=False)
+
+
+def _fetch(link: Link, leader: int, topic: str, wanted: list[FetchPartition]) -> list[PartitionData]:
+    body = FetchRequest(max_bytes=FETCH_BYTES, isolation_level=1, topics=[FetchTopic(topic, partitions=wanted)])
+    answer = link.ask(leader, FETCH, body)
+    parts = [data for one in answer.responses for data in one.partitions]
+    for error in {answer.error_code, *(data.error_code for data in parts)} - {0, ErrorCode.OFFSET_OUT_OF_RANGE}:
+        raise Failed(link.cluster.refusal(f"topic {topic}", error, None))
+    if not parts:  # Apache Kafka sends no records to a client above its quota
+        raise Failed(f"the search has exceeded a quota of {link.cluster}: try again later")
+    return parts
+
+
+def _batches(data: PartitionData) -> Iterator[tuple[Batch, bool]]:
+    try:
+        yield from fetched.batches(data)
+    except RecordsError as error:
+        raise Failed(f"partition {data.partition_index} cannot be read: {error}") from None
+
+
+def _found(topic: str, index: int, record: Record) -> Found:
+    headers: list[Any] = []
+    room = SHOWN_BYTES
+    for name, value in record.headers:
+        size = len(name) + len(value or b"") + 64  # empty headers need memory, too
+        if size <= room:
+            room -= size
+            headers.append((name, value))
+    kept = _start(record.key), _start(record.value), headers
+    cut = kept != (record.key, record.value, record.headers)
+    return Found(topic, index, record.offset, record.timestamp, *kept, len(record.value or b""), cut)
+
+
+def _start(data: bytes | None) -> bytes | None:
+    """The first `SHOWN_BYTES`. The cut is not inside a character of UTF-8."""
+    if data is None or len(data) <= SHOWN_BYTES:
+        return data
+    return data[: next((at for at in range(SHOWN_BYTES, SHOWN_BYTES - 4, -1) if data[at] >> 6 != 2), SHOWN_BYTES)]

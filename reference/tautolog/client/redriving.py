@@ -1,0 +1,227 @@
+"""Decides whether a dead letter may go back to the topic that it names, and sends it. The command and the console use it.
+
+A redrive writes with the permissions of the operator, and a header of the dead letter names the topic. A user who may write only to
+`orders.dead` could so have any record written to `payments`. Therefore something other than the header must confirm the source:
+
+* the name: the operator has asked for `SOURCE.dead`, or has allowed `SOURCE`;
+* the message: the source still has it at the offset, and the group of the dead letter reads the source. Then the source's own
+  headers are sent, too;
+* a config, if the message is deleted: the group is a share group that reads the source and has this dead-letter topic.
+
+A stub is never sent. Its message is read from the source.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import re
+from collections.abc import Callable, Collection, Iterable
+from functools import cache
+from typing import Final, NamedTuple
+
+from tautolog.cli.produce import Sender
+from tautolog.cli.remote import Cluster, Failed
+from tautolog.client import nulls
+from tautolog.client.dead_letter import ABOUT, ID, OMITTED, ORIGINAL, DeadLetter
+from tautolog.client.reading import groups, partitions
+from tautolog.client.reading.fetching import PARTITION_BYTES, Fetched, Fetcher
+from tautolog.client.reading.link import Link
+from tautolog.client.records import Outgoing
+from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.core.records.codecs import MOST_BYTES
+
+ID_TOPIC: Final = "tautolog.id.topic"
+"""A worker lets the id count only on this topic."""
+REDRIVEN: Final = "tautolog.redriven"
+"""The header that marks a redriven message: its value is the place of the dead letter."""
+DIGEST: Final = f"{ABOUT}sha256"
+"""A stub has the hash of the key and the value of its message."""
+DESCRIBE_CONFIGS: Final = 32, 1, 4
+GROUP: Final = 32
+"""The resource type of the configs of a group."""
+WINDOW: Final = 500
+"""The dead letters of a partition mostly follow each other, so the offsets after a message are read with it."""
+MOST_WINDOWS: Final = 16
+_TOPIC: Final = re.compile(r"[a-zA-Z0-9._-]{1,249}")
+
+
+class Refused(Failed):
+    """One dead letter cannot be redriven."""
+
+
+class Redrive(NamedTuple):
+    """A dead letter that was checked, and the record for its source topic."""
+
+    letter: DeadLetter
+    message: Outgoing
+
+
+class _Topic(NamedTuple):
+    """`id` is the name if the cluster has no ids. `error` says why the topic cannot be used."""
+
+    id: str
+    leaders: dict[partitions.Place, int]
+    error: str = ""
+
+
+class Sources:
+    """Checks dead letters against their source topics. The operator vouches for the `allowed` ones."""
+
+    def __init__(self, link: Link, allowed: Collection[str] = ()) -> None:
+        self._link = link
+        self._allowed = allowed
+        self._topic = cache(self._read_topic)
+        self._end = cache(self._read_end)
+        self._groups = cache(self._list_groups)
+        self._group = cache(self._read_group)
+        self._windows: dict[partitions.Place, tuple[range, dict[int, Fetched]]] = {}
+
+    def check(self, letter: DeadLetter) -> Redrive:
+        """Return what must be sent for a dead letter. Raises `Refused`."""
+        topic = self._topic(letter.source)
+        if topic.error:
+            raise Refused(f"{letter.place} is not sent, because {topic.error}")
+        named = letter.source in self._allowed or letter.record.topic == f"{letter.source}.dead"
+        message = letter.record if letter.omitted is None else self._of_stub(letter, topic)
+        if not named:
+            message = self._confirmed(letter)
+        given = dict(message.headers)
+        own_id = given.get(ID) if given.get(ID_TOPIC) in {None, letter.source.encode()} else None
+        identity = letter.header(ID) or own_id or f"{topic.id}:{letter.partition}:{letter.offset}".encode()
+        ours = {ID: identity, ID_TOPIC: letter.source.encode(), REDRIVEN: letter.place.encode()}
+        dropped = {*ours, OMITTED, ORIGINAL}
+        own = [(name, value) for name, value in message.headers if name not in dropped and not name.startswith(ABOUT)]
+        partition = letter.partition if (letter.source, letter.partition) in topic.leaders else None  # or by its key
+        return Redrive(letter, Outgoing(message.key, message.value, [*own, *ours.items()], partition))
+
+    def _of_stub(self, letter: DeadLetter, topic: _Topic) -> Fetched:
+        stub = f"{letter.place} is not sent, because it is a stub, and"
+        places = {f"{name}:{letter.partition}:{letter.offset}".encode() for name in (topic.id, letter.source)}
+        if letter.header(ORIGINAL) not in places:
+            raise Refused(f"{stub} its message was in another topic than today's {letter.source}")
+        try:
+            original = self._original(letter)
+        except Failed as error:
+            raise Refused(f"{stub} its message cannot be read: {error.message}") from None
+        if original is None:
+            raise Refused(f"{stub} the cluster no longer has its message at {letter.origin}")
+        if letter.header(DIGEST) not in {None, _digest(original)}:
+            raise Refused(f"{stub} {letter.origin} is another message")
+        return original
+
+    def _confirmed(self, letter: DeadLetter) -> Fetched:
+        """Return the message of a dead letter whose source is not confirmed by its name."""
+        try:
+            original = self._original(letter)
+            read, dead_letter_topic = self._group(letter.group)
+        except Failed as error:
+            doubt = error.message
+        else:
+            # a stub must prove that its writer knew the message, or it would let anybody repeat any record of any topic
+            claimed = _digest(letter.record) if letter.omitted is None else letter.header(DIGEST)
+            if original is None and not (letter.source in read and dead_letter_topic == letter.record.topic):
+                doubt = f"the cluster has no message at {letter.origin}"
+            elif original is not None and claimed != _digest(original):
+                doubt = f"it is no copy of the message at {letter.origin}"
+            elif letter.source not in read:
+                doubt = f"no group {letter.group!r} is known to read that topic"
+            else:
+                return original or letter.record
+        raise Refused(
+            f"{letter.place} is not sent, because only its header names the topic {letter.source} ({doubt}); "
+            f"if you trust it, run dead-letters redrive with --allow-topic {letter.source}"
+        )
+
+    def _read_topic(self, name: str) -> _Topic:
+        if not _TOPIC.fullmatch(name):
+            return _Topic(name, {}, f"{name[:300]!r} is no name of a topic")
+        metadata = self._link.metadata([name])
+        found = metadata.topics[0]
+        if found.error_code:
+            return _Topic(name, {}, self._link.cluster.refusal(f"topic {name}", found.error_code, None))
+        identity = base64.urlsafe_b64encode(found.topic_id).decode().rstrip("=") if any(found.topic_id) else name
+        return _Topic(identity, partitions.leaders(metadata))
+
+    def _read_end(self, place: partitions.Place) -> int:
+        leader = {place: self._topic(place[0]).leaders[place]}
+        end = partitions.offsets(self._link, leader, partitions.LATEST, committed=True).get(place)
+        if end is None:
+            raise Failed(f"the leader of {place[0]}:{place[1]} does not answer")
+        return end
+
+    def _original(self, letter: DeadLetter) -> Fetched | None:
+        """Return the record at the place that a dead letter names, or None if there is none. Raises `Failed`."""
+        place = letter.source, letter.partition
+        if place not in self._topic(letter.source).leaders or letter.offset >= self._end(place):
+            return None
+        if place not in self._windows or letter.offset not in self._windows[place][0]:
+            if len(self._windows) >= MOST_WINDOWS:
+                self._windows.clear()
+            self._windows[place] = self._read_window(place, letter.offset)
+        return self._windows[place][1].get(letter.offset)
+
+    def _read_window(self, place: partitions.Place, first: int) -> tuple[range, dict[int, Fetched]]:
+        """Return some offsets from `first` on, and the records that exist at them."""
+        (topic, index), damage = place, list[str]()
+        ends = {index: min(first + WINDOW, self._end(place))}
+        fetcher = Fetcher(self._link, topic, ends, committed=True, unreadable=damage.append, deleted=lambda _: None)
+        found: dict[int, Fetched] = {}
+        size = 0
+        for record in fetcher.read({index: first}):
+            size += Outgoing(record.key, record.value, record.headers).size
+            if damage or (found and size > PARTITION_BYTES):
+                break
+            found[record.offset] = record
+        if damage and not found:
+            raise Failed(damage[0])
+        return range(first, max(found, default=fetcher.positions[index] - 1) + 1), found
+
+    def _list_groups(self) -> dict[str, groups.Group]:
+        listed, _ = groups.listed(self._link, [broker.node_id for broker in self._link.metadata([]).brokers])
+        return {group.name: group for group in listed}
+
+    def _read_group(self, name: str) -> tuple[set[str], str | None]:
+        """Return the topics that a group reads, and its dead-letter topic if it is a share group."""
+        if name not in self._groups():
+            return set(), None
+        group = groups.read(self._link, self._groups()[name])
+        read = {topic for topic, _ in group.offsets}
+        read |= {place.rpartition(":")[0] for member in group.members for place in member["partitions"]}
+        if group.type != "share":
+            return read, None
+        wanted = DescribeConfigsResource(GROUP, name, ["errors.deadletterqueue.topic.name"])
+        answer = self._link.maybe(group.coordinator, DESCRIBE_CONFIGS, DescribeConfigsRequest([wanted]))
+        return read, next((config.value for config in answer.results[0].configs), None) if answer else None
+
+
+def _digest(record: Fetched) -> bytes:
+    """Null counts as empty, because aiokafka cannot write a dead letter without a key and a value."""
+    key = record.key or b""
+    return hashlib.sha256(len(key).to_bytes(4) + key + (record.value or b"")).hexdigest().encode()
+
+
+def send_back(
+    cluster: Cluster, redrives: Iterable[Redrive], each: Callable[[DeadLetter], None] | None = None
+) -> dict[str, int]:
+    """Send the messages, and call `each` for them. Return the number of acknowledged messages for each source topic."""
+    senders: dict[str, Sender] = {}
+    config = {
+        "acks": "all",
+        "enable_idempotence": True,
+        "linger_ms": 5,
+        "value_serializer": nulls.serializer(),
+        # a large message may fit into its topic only when it is compressed
+        "compression_type": "gzip",
+        "max_request_size": 2 * MOST_BYTES,
+    }
+    with cluster.producer(**config) as producer:
+        for letter, message in redrives:
+            if letter.source not in senders:
+                senders[letter.source] = Sender(producer, cluster, letter.source)
+            senders[letter.source].send(message)
+            if each is not None:
+                each(letter)
+        for sender in senders.values():
+            sender.finish()
+    return {name: sender.done for name, sender in senders.items()}

@@ -1,0 +1,1 @@
+"""The web page of `tautolog console`. It is an ordinary client of the cluster."""

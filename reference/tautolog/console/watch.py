@@ -1,0 +1,95 @@
+"""Reads the cluster in one thread, and keeps the last hour of rates and lags in memory.
+
+All visitors get the same reading, so their number does not change the load on the cluster. A large cluster is read less often, and
+so is a cluster without a visitor, or one that refuses the console.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections import deque
+from typing import Final
+
+import click
+
+from tautolog.client.reading.overview import Overview, Reader, total
+
+_log = logging.getLogger("tautolog.console")
+
+SECONDS: Final = 5.0
+"""The time between readings. Consumers commit at this interval by default, so a shorter one gives uneven rates."""
+IDLE_SECONDS: Final = 15.0
+"""The additional time between readings while no page is open."""
+LONGEST_SECONDS: Final = 30.0
+KEPT_MS: Final = 3_600_000
+
+Point = tuple[int, float | None]
+"""A time in milliseconds, and a value."""
+
+
+class Watch:
+    """`latest` is the last successful reading. `failure` is the reason why it is old."""
+
+    def __init__(self, reader: Reader) -> None:
+        self.latest: Overview | None = None
+        self.failure: str | None = None
+        self.visited = threading.Event()
+        self._reader = reader
+        self._history: dict[tuple[str, str], deque[Point]] = {}
+
+    def history(self, kind: str, name: str) -> list[Point]:
+        """The rate of a "topic", the lag of a "group", or the "rate" or the "lag" of the "cluster"."""
+        return list(self._history.get((kind, name), ()))
+
+    def read(self) -> None:
+        """Read the cluster once. Raises `Failed`."""
+        latest = self._reader.read()
+        topics, groups = latest.summary["topics"], latest.summary["groups"]
+        self._add(
+            {
+                ("cluster", "rate"): total(row["rate"] for row in topics if not row["topic"].startswith("__")),
+                ("cluster", "lag"): total(row["lag"] for row in groups),
+                **{("topic", row["topic"]): row["rate"] for row in topics},
+                **{("group", row["group"]): row["lag"] for row in groups},
+            }
+        )
+        self.latest, self.failure = latest, None
+
+    def run(self) -> None:
+        """Read until the process ends."""
+        pause = 0.0 if self.latest is None else 1.0
+        while True:
+            threading.Event().wait(pause)
+            if pause >= SECONDS:
+                self.visited.wait(IDLE_SECONDS)
+                self.visited.clear()
+            began = time.thread_time()
+            try:
+                self.read()
+            except click.ClickException as error:
+                self._failed(error.message)
+            except Exception as error:  # noqa: BLE001  # the page shows it, and the console continues
+                _log.exception("the console cannot read the cluster")
+                self._failed(f"this is a bug in tautolog: {error!r}")
+            wanted = 2 * pause if self.failure else 20 * (time.thread_time() - began)
+            pause = min(max(SECONDS, wanted), LONGEST_SECONDS)
+
+    def _failed(self, reason: str) -> None:
+        if reason != self.failure:
+            _log.warning("console: %s", reason)
+        self.failure = reason
+        self._add({})
+
+    def _add(self, values: dict[tuple[str, str], float | None]) -> None:
+        """Add a point to each line. A line without a value gets a gap: a group is missing while its coordinator is down."""
+        now = round(1000 * time.time())
+        for key in values.keys() | self._history.keys():
+            points, value = self._history.setdefault(key, deque()), values.get(key)
+            if value is not None or (points and points[-1][1] is not None):
+                points.append((now, value and round(value, 1)))
+            while points and points[0][0] < now - KEPT_MS:
+                points.popleft()
+            if not points:
+                del self._history[key]

@@ -1,0 +1,1 @@
+"""Consumer groups of KIP-848: the coordinator assigns the partitions, and moves them one by one."""

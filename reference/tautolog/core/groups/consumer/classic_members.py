@@ -1,0 +1,141 @@
+"""JoinGroup, SyncGroup and Heartbeat of members that use the classic protocol in a consumer group.
+
+Such a member rebalances on its own, like all others in the group. When it must revoke partitions or can get more, its heartbeat is answered
+with REBALANCE_IN_PROGRESS, and it joins again. The answer to JoinGroup comes at once, and SyncGroup returns its partitions. Its member epoch
+is its generation.
+"""
+
+from __future__ import annotations
+
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.errors import ErrorCode
+from tautolog.core.groups.classic.answers import join_refused, sync_refused
+from tautolog.core.groups.classic.applicant import Applicant
+from tautolog.core.groups.classic.subscription import owned_by, topics_of
+from tautolog.core.groups.consumer.conversion import can_downgrade, encoded, subscription_of
+from tautolog.core.groups.consumer.group import ConsumerGroup
+from tautolog.core.groups.consumer.heartbeats import Heartbeats
+from tautolog.core.groups.epoch_member import MemberState
+from tautolog.core.groups.group import CONSUMER
+from tautolog.core.groups.heartbeat_steps import Refused
+from tautolog.core.messages.heartbeat import HeartbeatRequest
+from tautolog.core.messages.join_group import JoinGroupResponse
+from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupResponse
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.records.errors import RecordsError
+
+_ASKS_FOR_ID_SINCE = 4
+
+
+class ClassicMembers:
+    """The classic members of all consumer groups of this broker."""
+
+    def __init__(self, metadata: Metadata, config: BrokerConfig, heartbeats: Heartbeats) -> None:
+        self._config = config
+        self._metadata = metadata
+        self._heartbeats = heartbeats
+
+    def join(self, group: ConsumerGroup, applicant: Applicant) -> JoinGroupResponse:
+        """Add a member, or move it one step towards its target."""
+        name = applicant.protocols[0][0] if applicant.protocols else ""
+        topics = topics_of(applicant.protocols[0][1]) if applicant.protocols else None
+        member_id = applicant.member_id or self._heartbeats.new_id()
+        full = len(group.members) >= self._config.get_int("group.consumer.max.size")
+        if full and member_id not in group.members and (applicant.instance_id or "") not in group.static:
+            return join_refused(ErrorCode.GROUP_MAX_SIZE_REACHED, applicant.member_id)
+        if applicant.protocol_type != CONSUMER or topics is None or not _supported(group, member_id, applicant):
+            return join_refused(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, applicant.member_id)
+        if not applicant.member_id and applicant.instance_id is None and applicant.version >= _ASKS_FOR_ID_SINCE:
+            return join_refused(ErrorCode.MEMBER_ID_REQUIRED, member_id)
+        holder = group.static.get(applicant.instance_id or "")
+        if applicant.member_id and applicant.instance_id is not None and holder != member_id:
+            error = ErrorCode.UNKNOWN_MEMBER_ID if holder is None else ErrorCode.FENCED_INSTANCE_ID
+            return join_refused(error, applicant.member_id)
+        member = subscription_of(applicant, topics)
+        by_name = self._metadata.image.topics
+        try:
+            owned = owned_by(applicant.protocols[0][1])
+            places = {(by_name[topic].topic_id, index) for topic, index in owned if topic in by_name}
+            if holder is not None and holder != member_id:
+                self._heartbeats.replace(group, holder, member_id, classic=True)
+            _, current = self._heartbeats.advance(group, member_id, member, places)
+        except RecordsError:
+            return join_refused(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, applicant.member_id)
+        except Refused as refused:
+            return join_refused(refused.error)
+        self._heartbeats.steps.expect(group.group_id, member_id, member.rebalance_timeout_ms)
+        if can_downgrade(group, self._config):
+            self._heartbeats.downgrade(group)  # if this cannot be written, the member works in the consumer group
+        return JoinGroupResponse(
+            generation_id=current.epoch, protocol_type=CONSUMER, protocol_name=name, member_id=member_id
+        )
+
+    def sync(self, group: ConsumerGroup, body: SyncGroupRequest) -> SyncGroupResponse:
+        """Return the partitions of a member."""
+        error = self._check(group, body.member_id, body.group_instance_id, body.generation_id)
+        if error:
+            return sync_refused(error)
+        member = group.members[body.member_id]
+        assert member.classic is not None
+        name = member.classic.protocols[0][0]
+        if body.protocol_type not in {None, CONSUMER} or body.protocol_name not in {None, name}:
+            return sync_refused(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
+        current = group.assignments[body.member_id]
+        if current.epoch < group.epoch and current.state is not MemberState.UNREVOKED_PARTITIONS:
+            self._expect_join(group, body.member_id)
+            return sync_refused(ErrorCode.REBALANCE_IN_PROGRESS)
+        self._heartbeats.steps.forget(group.group_id, body.member_id)
+        self._heartbeats.expect(group, body.member_id)
+        assignment = encoded(member, current.assigned, self._metadata.image)
+        return SyncGroupResponse(protocol_type=CONSUMER, protocol_name=name, assignment=assignment)
+
+    def heartbeat(self, group: ConsumerGroup, body: HeartbeatRequest) -> ErrorCode:
+        """Restart the session timeout. Tell the member to join again if it must revoke partitions or can get more."""
+        error = self._check(group, body.member_id, body.group_instance_id, body.generation_id)
+        if error:
+            return error
+        self._heartbeats.expect(group, body.member_id)
+        current = group.assignments[body.member_id]
+        if (
+            current.epoch == group.epoch
+            and current.state is not MemberState.UNREVOKED_PARTITIONS
+            and not group.can_get_more(body.member_id)
+        ):
+            return ErrorCode.NONE
+        self._expect_join(group, body.member_id)
+        return ErrorCode.REBALANCE_IN_PROGRESS
+
+    def leave(self, group: ConsumerGroup, member_id: str, instance_id: str | None) -> ErrorCode:
+        """Remove a member. An administrator can name only the instance id."""
+        if instance_id is not None:
+            holder = group.static.get(instance_id)
+            if member_id and holder not in {None, member_id}:
+                return ErrorCode.FENCED_INSTANCE_ID
+            member_id = holder or ""
+        if member_id not in group.members:
+            return ErrorCode.UNKNOWN_MEMBER_ID
+        return self._heartbeats.remove(group, member_id)
+
+    @staticmethod
+    def _check(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int) -> ErrorCode:
+        holder = None if instance_id is None else group.static.get(instance_id)
+        if holder not in {None, member_id}:
+            return ErrorCode.FENCED_INSTANCE_ID
+        member = group.members.get(member_id)
+        if member is None or member.classic is None or (instance_id is not None and holder is None):
+            return ErrorCode.UNKNOWN_MEMBER_ID
+        matches = generation == group.assignments[member_id].epoch
+        return ErrorCode.NONE if matches else ErrorCode.ILLEGAL_GENERATION
+
+    def _expect_join(self, group: ConsumerGroup, member_id: str) -> None:
+        if (group.group_id, member_id) not in self._heartbeats.steps:
+            self._heartbeats.steps.expect(group.group_id, member_id, group.members[member_id].rebalance_timeout_ms)
+
+
+def _supported(group: ConsumerGroup, member_id: str, applicant: Applicant) -> bool:
+    """Return whether all classic members have a common protocol with this one. They need it if the group becomes a classic group."""
+    common = {name for name, _ in applicant.protocols}
+    for other_id, other in group.members.items():
+        if other.classic is not None and other_id != member_id:
+            common &= {name for name, _ in other.classic.protocols}
+    return bool(common)

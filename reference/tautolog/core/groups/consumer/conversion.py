@@ -1,0 +1,125 @@
+"""Converts a group from one protocol to the other while its members work.
+
+A classic group becomes a consumer group when the first member with the new protocol joins. The others stay members and keep their
+partitions, and `classic_members` answers their requests. When the last member with the new protocol leaves, the group becomes a classic group
+again. `group.consumer.migration.policy` can forbid this.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.groups.classic.applicant import Applicant
+from tautolog.core.groups.classic.group import ClassicGroup, GroupState
+from tautolog.core.groups.classic.members import Member
+from tautolog.core.groups.classic.subscription import read_assignment, topics_of, write_assignment
+from tautolog.core.groups.consumer.group import ConsumerGroup
+from tautolog.core.groups.epoch_member import Assignment, ClassicMember, Place, Subscription
+from tautolog.core.groups.group import CONSUMER, LAST_EPOCH
+from tautolog.core.groups.records import group_key
+from tautolog.core.metadata.image import Image
+from tautolog.core.protections import Protection
+from tautolog.core.records.errors import RecordsError
+
+
+def subscription_of(member: Member | Applicant, topics: Iterable[str]) -> Subscription:
+    """Return the subscription of a member that uses the classic protocol in a consumer group."""
+    return Subscription(
+        member.instance_id,
+        None,
+        member.client_id,
+        member.client_host,
+        tuple(sorted(set(topics))),
+        rebalance_timeout_ms=member.rebalance_timeout_ms,
+        classic=ClassicMember(member.session_timeout_ms, member.protocols),
+    )
+
+
+def upgraded(
+    old: ClassicGroup, image: Image, config: BrokerConfig, without: frozenset[Protection] = frozenset()
+) -> ConsumerGroup:
+    """Return a consumer group with the members and offsets of a classic group. Raises `RecordsError` if this is not possible.
+
+    Each member has the partitions of its last assignment. The generation becomes the epoch.
+    """
+    new = ConsumerGroup(old.group_id, without)
+    new.offsets = old.offsets
+    if old.protocol_type is not None:
+        new.unwritten.append((group_key(old.group_id), None))
+    if old.is_empty():
+        return new
+    too_many = len(old.members) >= config.get_int("group.consumer.max.size")
+    if (
+        old.protocol_type != CONSUMER
+        or too_many
+        or not 0 <= old.generation <= LAST_EPOCH
+        or not _allowed(config, "upgrade")
+    ):
+        raise RecordsError("the group must stay a classic group")
+    for member in old.members.values():
+        topics = topics_of(member.protocols[0][1])
+        if topics is None:
+            raise RecordsError("the subscription of a member cannot be read")
+        given = [
+            (image.topics[name].topic_id, index)
+            for name, index in read_assignment(member.assignment)
+            if name in image.topics and 0 <= index < len(image.topics[name].partitions)
+        ]
+        if any(place in new.in_use for place in given):
+            raise RecordsError("two members have the same partition")
+        new.set_member(member.member_id, subscription_of(member, topics))
+        new.set_target(member.member_id, frozenset(given))
+        current = Assignment(old.generation, old.generation, assigned=dict.fromkeys(given, old.generation))
+        new.set_assignment(member.member_id, current)
+    new.set_epoch(max(old.generation, 1), 0)  # 0 is the epoch of a member that joins
+    new.set_assignment_epoch(old.generation, 0)
+    return new
+
+
+def can_downgrade(group: ConsumerGroup, config: BrokerConfig) -> bool:
+    """Return whether all members use the classic protocol, and the group may become a classic group."""
+    return (
+        0 < len(group.members) <= config.get_int("group.max.size")
+        and all(member.classic is not None for member in group.members.values())
+        and _allowed(config, "downgrade")
+    )
+
+
+def downgraded(group: ConsumerGroup, image: Image, wall_ms: int) -> ClassicGroup:
+    """Return a classic group with the members and offsets of a consumer group. The epoch becomes the generation."""
+    new = ClassicGroup(group.group_id, wall_ms)
+    new.offsets = group.offsets
+    for member_id, member in group.members.items():
+        assert member.classic is not None
+        new.add(
+            Member(
+                member_id,
+                member.instance_id,
+                client_id=member.client_id,
+                client_host=member.client_host,
+                session_timeout_ms=member.classic.session_timeout_ms,
+                rebalance_timeout_ms=member.rebalance_timeout_ms,
+                protocols=member.classic.protocols,
+                assignment=encoded(member, group.targets.get(member_id, ()), image),
+            ),
+            CONSUMER,
+        )
+    new.generation = group.epoch
+    new.leader_id = None  # this tells the next coordinator that the group needs a rebalance
+    new.protocol_name = new.select_protocol()
+    new.state = GroupState.STABLE
+    new.learn_subscription()
+    return new
+
+
+def encoded(member: Subscription, places: Iterable[Place], image: Image) -> bytes:
+    """Return partitions as the client of a classic member reads them."""
+    assert member.classic is not None
+    version = int.from_bytes(member.classic.protocols[0][1][:2], "big")
+    names = sorted((image.by_id[topic_id].name, index) for topic_id, index in places if topic_id in image.by_id)
+    return write_assignment(version, names)
+
+
+def _allowed(config: BrokerConfig, direction: str) -> bool:
+    return config.get_str("group.consumer.migration.policy").lower() in {direction, "bidirectional"}

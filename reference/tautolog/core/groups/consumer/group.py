@@ -1,0 +1,97 @@
+"""One consumer group with the protocol of KIP-848. Its members never all stop at the same time.
+
+`exclusive_group` has its states, and moves the partitions. This module adds the subscriptions with regular expressions.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from functools import partial
+from typing import ClassVar
+
+from tautolog.core.groups.classic.subscription import topics_of
+from tautolog.core.groups.consumer import records as consumer_records
+from tautolog.core.groups.consumer.searches import Search
+from tautolog.core.groups.epoch_group import count
+from tautolog.core.groups.epoch_member import Subscription
+from tautolog.core.groups.exclusive_group import ExclusiveGroup
+from tautolog.core.groups.group import CONSUMER
+from tautolog.core.messages._base import Buffer
+from tautolog.core.node import MayUse
+from tautolog.core.protections import Protection
+from tautolog.core.records.record import Pair
+
+
+class ConsumerGroup(ExclusiveGroup):
+    """One group. `without` are the protections that a simulation has switched off."""
+
+    __slots__ = ("matches", "may_use", "patterns", "searches")
+
+    type: ClassVar = CONSUMER
+    records: ClassVar = consumer_records
+
+    def __init__(self, group_id: str, without: frozenset[Protection] = frozenset()) -> None:
+        super().__init__(group_id, without)
+        self.patterns: Counter[str] = Counter()
+        """The number of members with each regular expression."""
+        self.matches: dict[str, tuple[str, ...]] = {}
+        """The topics of each regular expression."""
+        self.may_use: dict[str, MayUse | None] = {}
+        """For each regular expression, the permissions of the last member with it. They are not stored."""
+        self.searches: dict[str, Search] = {}
+
+    # -- questions
+
+    def topics_of(self, subscription: Subscription) -> Iterable[str]:
+        """Return the topics that a member reads, by name and by regular expression."""
+        return dict.fromkeys(subscription.topics + self.matches.get(subscription.pattern, ()))
+
+    def subscribed(self) -> dict[str, None]:
+        """See `EpochGroup.subscribed`. It includes the topics of regular expressions."""
+        return super().subscribed() | {name: None for one in self.patterns for name in self.matches.get(one, ())}
+
+    def is_subscribed(self, topic: str) -> bool:
+        """See `Group.is_subscribed`."""
+        return topic in self.topics or any(topic in self.matches.get(one, ()) for one in self.patterns)
+
+    def _count(self, member: Subscription, step: int) -> None:
+        super()._count(member, step)
+        count(self.patterns, [member.pattern] if member.pattern else [], step)
+
+    def _is_whole(self, member_id: str) -> bool:
+        """A classic member needs a subscription in the format of consumers."""
+        if not super()._is_whole(member_id):
+            return False
+        classic = self.members[member_id].classic
+        return classic is None or (bool(classic.protocols) and topics_of(classic.protocols[0][1]) is not None)
+
+    def assignor(self, known: Sequence[str]) -> str:
+        """Return the known assignor that most members ask for. The default is the first one."""
+        votes = [member.assignor for member in self.members.values()]
+        return max(known, key=votes.count)
+
+    # -- changes
+
+    def set_matches(self, pattern: str, topics: tuple[str, ...] | None, wall_ms: int = 0) -> None:
+        """Change the topics that match a regular expression."""
+        self._changing(partial(self.set_matches, pattern, self.matches.get(pattern)))
+        if topics is None:
+            self.matches.pop(pattern, None)
+        else:
+            self.matches[pattern] = topics
+        self.unwritten.append(consumer_records.matches_record(self.group_id, pattern, topics, wall_ms))
+
+    def learn(self, key: consumer_records.ConsumerKey, raw: Buffer) -> None:
+        """See `EpochGroup.learn`."""
+        if key.kind is consumer_records.Kind.MATCHES:
+            self.set_matches(key.name, consumer_records.read_matches(raw))
+        else:
+            super().learn(key, raw)
+
+    def tombstones(self) -> list[Pair]:
+        """See `EpochGroup.tombstones`."""
+        gone = ConsumerGroup(self.group_id)
+        for pattern in self.matches:
+            gone.set_matches(pattern, None)
+        return [*gone.unwritten, *super().tombstones()]

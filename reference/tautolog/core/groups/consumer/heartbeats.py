@@ -1,0 +1,277 @@
+"""ConsumerGroupHeartbeat: the only request that members of a consumer group need to join, to rebalance and to leave (KIP-848).
+
+`heartbeat_steps` explains the steps of a heartbeat. In the last one, the member revokes partitions before another one gets them
+(`ExclusiveGroup.reconcile`).
+"""
+
+from __future__ import annotations
+
+from base64 import urlsafe_b64encode
+from typing import Final, cast
+
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.errors import ErrorCode
+from tautolog.core.groups.assignors import ASSIGNORS, Readers, Target
+from tautolog.core.groups.classic.group import ClassicGroup
+from tautolog.core.groups.classic.rebalances import Rebalances
+from tautolog.core.groups.consumer import patterns
+from tautolog.core.groups.consumer.conversion import can_downgrade, downgraded, upgraded
+from tautolog.core.groups.consumer.group import ConsumerGroup
+from tautolog.core.groups.consumer.searches import Search
+from tautolog.core.groups.epoch_group import EpochGroup
+from tautolog.core.groups.epoch_member import (
+    Assignment,
+    Place,
+    Subscription,
+    by_topic,
+)
+from tautolog.core.groups.exclusive_steps import ExclusiveSteps, identity, invalid_identity
+from tautolog.core.groups.heartbeat_steps import JOINING, Configs, Refused
+from tautolog.core.groups.records import group_key, group_value, too_long
+from tautolog.core.groups.sessions import Sessions
+from tautolog.core.groups.table import Groups
+from tautolog.core.journal import TOO_LARGE, Journal
+from tautolog.core.messages import consumer_group_heartbeat as messages
+from tautolog.core.messages.consumer_group_heartbeat import (
+    ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse,
+)
+from tautolog.core.metadata.publisher import Changes, Metadata
+from tautolog.core.node import MayUse, Peer, Request
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.runtime import Runtime
+
+_CLIENT_CHOOSES_ID: Final = 1
+
+
+class Heartbeats(ExclusiveSteps[ConsumerGroup]):
+    """The consumer groups of this broker. `groups` is the coordinator's table."""
+
+    group_class = ConsumerGroup
+    feature = "group.version"
+    configs = Configs(
+        "consumer.session.timeout.ms", "consumer.heartbeat.interval.ms", "consumer.assignment.interval.ms"
+    )
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        metadata: Metadata,
+        config: BrokerConfig,
+        groups: Groups,
+        journal: Journal,
+        rebalances: Rebalances,
+    ) -> None:
+        super().__init__(runtime, metadata, config, groups, journal, rebalances)
+        self._checks_permissions = bool(config.get_str("authorizer.class.name"))
+        self._topics_version = self._topic_count = 0  # the version increases when a topic is created or deleted
+        self.steps = Sessions(runtime, self._expired)
+        """The time in which classic members must send their next JoinGroup or SyncGroup."""
+
+    # -- requests
+
+    def heartbeat(self, peer: Peer, request: Request) -> ConsumerGroupHeartbeatResponse:
+        """Return the answer to a heartbeat. It must wait until the records of the group are committed."""
+        body = cast("ConsumerGroupHeartbeatRequest", request.body)
+        try:
+            self._check_request(body, request.version)
+            if body.member_epoch < 0:
+                self._leave(self._group(body.group_id, joins=False), body)
+                return ConsumerGroupHeartbeatResponse(member_id=body.member_id, member_epoch=body.member_epoch)
+            return self._beat(body, peer.host, request.client_id or "", request.may_use)
+        except Refused as refused:
+            return ConsumerGroupHeartbeatResponse(error_code=refused.error, error_message=refused.text)
+
+    def _check_request(self, body: ConsumerGroupHeartbeatRequest, version: int) -> None:
+        """Raise `Refused` if a field is missing or invalid."""
+        joins = body.member_epoch == JOINING
+        wrong = invalid_identity(body)
+        if not body.member_id and (not joins or version >= _CLIENT_CHOOSES_ID):
+            wrong = "the member id is empty"
+        elif joins and (body.topic_partitions is None or body.topic_partitions):
+            wrong = "a joining member must send an empty list of partitions"
+        elif joins and body.subscribed_topic_names is None and body.subscribed_topic_regex is None:
+            wrong = "a joining member must send a subscription"
+        elif too_long(body.subscribed_topic_regex or ""):
+            wrong = "the regular expression is too long"
+        if wrong is not None:
+            raise Refused(ErrorCode.INVALID_REQUEST, f"Invalid heartbeat: {wrong}.")
+        known = self._config.get_list("group.consumer.assignors")
+        if body.server_assignor is not None and body.server_assignor not in known:
+            text = f"The assignor {body.server_assignor} is not supported. Use one of: {', '.join(known)}."
+            raise Refused(ErrorCode.UNSUPPORTED_ASSIGNOR, text)
+        if body.subscribed_topic_regex:
+            _check_pattern(body.subscribed_topic_regex)
+        self._check_coordinator(body.group_id)
+
+    def _beat(
+        self, body: ConsumerGroupHeartbeatRequest, client_host: str, client_id: str, may_use: MayUse | None
+    ) -> ConsumerGroupHeartbeatResponse:
+        joins = body.member_epoch == JOINING
+        group = self._group(body.group_id, joins=joins)
+        member_id = body.member_id or self.new_id()
+        owned = None if body.topic_partitions is None else _places(body.topic_partitions)
+        try:
+            self._find_member(group, member_id, body, owned, self._config.get_int("group.consumer.max.size"))
+            member = _subscription(group.members.get(member_id, Subscription()), body, client_host, client_id)
+            if member.pattern and self._checks_permissions:
+                if member.pattern not in group.may_use:
+                    self._checked.discard(group.group_id)
+                group.may_use[member.pattern] = may_use
+            before, current = self.advance(group, member_id, member, owned)
+        except Refused:
+            self._undo(group)
+            raise
+        answer = ConsumerGroupHeartbeatResponse(
+            member_id=member_id,
+            member_epoch=current.epoch,
+            heartbeat_interval_ms=self._setting(group.group_id, self.configs.heartbeat_interval),
+        )
+        complete = (
+            body.rebalance_timeout_ms != -1
+            and (body.subscribed_topic_names is not None or body.subscribed_topic_regex is not None)
+            and owned is not None
+        )
+        if joins or complete or current.assigned.keys() != before.assigned.keys():
+            answer.assignment = _assignment(current)
+        return answer
+
+    def new_id(self) -> str:
+        """Return a new member id, in the format of Kafka."""
+        return urlsafe_b64encode(self._runtime.chance.uuid()).decode().rstrip("=")
+
+    # -- step 1: the member and its subscription
+
+    def _group(self, group_id: str, *, joins: bool) -> ConsumerGroup:
+        """Return the group. If a member joins, create the group, or convert a classic one."""
+        group = self._groups.get(group_id)
+        if isinstance(group, ConsumerGroup):
+            return group
+        if not joins or isinstance(group, EpochGroup):
+            raise Refused(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} is not a consumer group.")
+        if not isinstance(group, ClassicGroup):
+            return ConsumerGroup(group_id, self._runtime.without)
+        try:
+            return upgraded(group, self._metadata.image, self._config, self._runtime.without)
+        except RecordsError:
+            raise Refused(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} uses the classic protocol.") from None
+
+    def check_topics(self, group: ConsumerGroup, *, changed: bool) -> None:
+        """See `HeartbeatSteps.check_topics`. Also find the topics that match regular expressions.
+
+        As in Kafka, a new expression gets its topics in a later heartbeat. So a member first gets the topics that it has named.
+        """
+        if not changed and group.group_id in self._checked:
+            return
+        wanted = set(group.patterns)
+        postponed = wanted - group.matches.keys() if changed else set()
+        group.may_use = {pattern: may_use for pattern, may_use in group.may_use.items() if pattern in wanted}
+        for pattern in group.searches.keys() - wanted:
+            group.searches.pop(pattern).cancel()
+        # without the library, the group keeps the topics that another broker has found
+        for pattern in sorted((wanted | group.matches.keys()) - postponed) if patterns.AVAILABLE else ():
+            matches = self._matching(group, pattern) if pattern in wanted else None
+            if matches != group.matches.get(pattern):
+                group.set_matches(pattern, matches, self._runtime.now.wall_ms)
+                changed = True  # the hash of the topics stays the same if other members read them already
+        super().check_topics(group, changed=changed)
+        if postponed or any(search.version != self._topics_version for search in group.searches.values()):
+            self._checked.discard(group.group_id)
+
+    def _matching(self, group: ConsumerGroup, pattern: str) -> tuple[str, ...] | None:
+        """Return the matching topics that the last member with this expression may see."""
+        if self._checks_permissions and pattern not in group.may_use:
+            return group.matches.get(pattern)  # the group has moved to this broker, and no such member has come yet
+        search = group.searches.setdefault(pattern, Search(pattern))
+        search.update(self._runtime.slices, self._metadata.image.topics, self._topics_version)
+        if search.found is None:
+            return group.matches.get(pattern)
+        return tuple(filter(group.may_use.get(pattern), search.found))
+
+    def changed(self, changes: Changes) -> None:
+        """See `HeartbeatSteps.changed`. Only new and deleted topics need new searches."""
+        super().changed(changes)
+        count = len(self._metadata.image.topics)
+        if changes.deleted or count != self._topic_count:
+            self._topics_version, self._topic_count = self._topics_version + 1, count
+
+    def unloaded(self, group: ConsumerGroup) -> None:
+        """See `HeartbeatSteps.unloaded`."""
+        super().unloaded(group)
+        for search in group.searches.values():
+            search.cancel()
+
+    # -- step 2: the target assignment
+
+    def _targets(self, group: ConsumerGroup, readers: Readers) -> Target:
+        by_id = self._metadata.image.by_id
+        sizes = {topic: len(by_id[topic].partitions) for topic in sorted(frozenset().union(*readers.values()))}
+        return ASSIGNORS[self.assignor(group)](readers, sizes, group.targets)
+
+    def assignor(self, group: ConsumerGroup) -> str:
+        """Return the name of the assignor of a group."""
+        return group.assignor(self._config.get_list("group.consumer.assignors"))
+
+    # -- leaving
+
+    def _write_removal(self, group: ConsumerGroup) -> ErrorCode:
+        error = self.downgrade(group) if can_downgrade(group, self._config) else TOO_LARGE
+        # a group that does not fit into the one record of a classic group stays a consumer group
+        return super()._write_removal(group) if error is TOO_LARGE else error
+
+    def downgrade(self, group: ConsumerGroup) -> ErrorCode:
+        """All members use the classic protocol: the group becomes a classic group again, and its members join once more."""
+        new = downgraded(group, self._metadata.image, self._runtime.now.wall_ms)
+        records = [*group.unwritten, *group.tombstones(), (group_key(new.group_id), group_value(new))]
+        error = self._journal.write(new.group_id, records)
+        if error:
+            return error
+        self.unloaded(group)
+        self._groups[new.group_id] = new
+        for member in new.members.values():
+            self._rebalances.expect(new, member, member.session_timeout_ms)
+        self._rebalances.prepare(new)
+        return ErrorCode.NONE
+
+    # -- timeouts
+
+    def expect(self, group: ConsumerGroup, member_id: str) -> None:
+        """See `HeartbeatSteps.expect`. Classic members choose their session timeouts."""
+        classic = group.members[member_id].classic
+        if classic is None:
+            super().expect(group, member_id)
+        else:
+            self._sessions.expect(group.group_id, member_id, classic.session_timeout_ms)
+
+    def _forget(self, group_id: str, member_id: str) -> None:
+        super()._forget(group_id, member_id)
+        self.steps.forget(group_id, member_id)
+
+
+def _check_pattern(pattern: str) -> None:
+    try:
+        patterns.check(pattern)
+    except patterns.BadPattern as error:
+        raise Refused(ErrorCode.INVALID_REGULAR_EXPRESSION, str(error)) from None
+
+
+def _subscription(
+    before: Subscription, body: ConsumerGroupHeartbeatRequest, client_host: str, client_id: str
+) -> Subscription:
+    """Return the data of a member. Fields that the request leaves out have not changed."""
+    names, regex = body.subscribed_topic_names, body.subscribed_topic_regex
+    return identity(before, body, client_host, client_id)._replace(
+        topics=before.topics if names is None else tuple(sorted(set(names))),
+        pattern=before.pattern if regex is None else regex,
+        assignor=before.assignor if body.server_assignor is None else body.server_assignor,
+    )
+
+
+def _places(topics: list[messages.ConsumerGroupHeartbeatRequestTopicPartitions]) -> frozenset[Place]:
+    return frozenset((topic.topic_id, index) for topic in topics for index in topic.partitions)
+
+
+def _assignment(current: Assignment) -> messages.Assignment:
+    topics = by_topic(current.assigned).items()
+    parts = [messages.ConsumerGroupHeartbeatResponseTopicPartitions(*item) for item in topics]
+    return messages.Assignment(parts)

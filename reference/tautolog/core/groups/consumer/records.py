@@ -1,0 +1,288 @@
+"""The records of consumer groups in `__consumer_offsets`, in the formats of Kafka 4.3. So Kafka's tools can read them.
+
+A key has a 16-bit type, the group id, and for some types the id of a member or a regular expression. All values have version 0:
+
+    3   the group epoch, and a hash of the subscribed topics
+    5   a member: who it is and what it subscribes to
+    6   the assignment epoch, and the time of the assignment
+    7   the target assignment of a member
+    8   the current assignment of a member
+    16  the topics that match a regular expression
+
+`share_records` has the records of share groups. The parts that both have in common are here.
+
+Kafka has another hash. After a move from Kafka to Tautolog or back, each group computes its target assignment once more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from enum import IntEnum
+from struct import Struct
+from typing import Final, NamedTuple
+
+from tautolog.core.groups.epoch_member import Assignment, ClassicMember, MemberState, Place, Subscription
+from tautolog.core.groups.reader import Reader
+from tautolog.core.messages._base import Buffer
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.records.record import Pair
+from tautolog.core.records.varint import write_compact_bytes, write_compact_string, write_unsigned
+
+_INT16: Final = Struct(">h")
+_INT32: Final = Struct(">i")
+_INT64: Final = Struct(">q")
+_VERSION: Final = b"\0\0"
+
+
+class Kind(IntEnum):
+    """The content of a record. The numbers are the types of the keys of consumer groups."""
+
+    EPOCH = 3
+    MEMBER = 5
+    ASSIGNMENT_EPOCH = 6
+    TARGET = 7
+    ASSIGNMENT = 8
+    SHARE_PARTITIONS = 15
+    """Only share groups have this."""
+    MATCHES = 16
+    TOPOLOGY = 23
+    """Only streams groups have this."""
+
+
+class ConsumerKey(NamedTuple):
+    """A key. `name` is a member id, a regular expression, or empty."""
+
+    kind: Kind
+    group_id: str
+    name: str
+
+
+# -- writing
+
+
+def encode_key(kind: int, group_id: str, name: str | None = None) -> bytes:
+    """Encode a key with this type."""
+    texts = [text.encode() for text in (group_id, name) if text is not None]
+    return _INT16.pack(kind) + b"".join(_INT16.pack(len(text)) + text for text in texts)
+
+
+def _tagged(out: bytearray, value: bytes) -> None:
+    """End a structure with one tagged field, tag 0."""
+    out += b"\1\0"
+    write_unsigned(out, len(value))
+    out += value
+
+
+def epoch_record(group_id: str, epoch: int, topics_hash: int) -> Pair:
+    """The group epoch."""
+    out = bytearray(_VERSION + _INT32.pack(epoch))
+    if topics_hash:
+        _tagged(out, _INT64.pack(topics_hash))
+    else:
+        out.append(0)
+    return encode_key(Kind.EPOCH, group_id), bytes(out)
+
+
+def member_record(group_id: str, member_id: str, member: Subscription | None) -> Pair:
+    """A member, or a tombstone."""
+    key = encode_key(Kind.MEMBER, group_id, member_id)
+    if member is None:
+        return key, None
+    out = bytearray(_VERSION)
+    for text in (member.instance_id, member.rack_id, member.client_id, member.client_host):
+        write_compact_string(out, text)
+    write_texts(out, member.topics)
+    write_compact_string(out, member.pattern)
+    out += _INT32.pack(member.rebalance_timeout_ms)
+    write_compact_string(out, member.assignor)
+    _tagged(
+        out, b"\0" if member.classic is None else _classic(member.classic)
+    )  # without it, Kafka reads a classic member
+    return key, bytes(out)
+
+
+def _classic(member: ClassicMember) -> bytes:
+    out = bytearray(b"\1" + _INT32.pack(member.session_timeout_ms))
+    write_unsigned(out, len(member.protocols) + 1)
+    for name, metadata in member.protocols:
+        write_compact_string(out, name)
+        write_compact_bytes(out, metadata)
+        out.append(0)
+    out.append(0)
+    return bytes(out)
+
+
+def assignment_epoch_record(group_id: str, epoch: int, wall_ms: int) -> Pair:
+    """The assignment epoch."""
+    out = bytearray(_VERSION + _INT32.pack(epoch))
+    _tagged(out, _INT64.pack(wall_ms))
+    return encode_key(Kind.ASSIGNMENT_EPOCH, group_id), bytes(out)
+
+
+def target_record(group_id: str, member_id: str, places: Iterable[Place] | None) -> Pair:
+    """The target assignment of a member, or a tombstone."""
+    key = encode_key(Kind.TARGET, group_id, member_id)
+    if places is None:
+        return key, None
+    out = bytearray(_VERSION)
+    write_places(out, dict.fromkeys(places, 0), with_epochs=False)
+    out.append(0)
+    return key, bytes(out)
+
+
+def assignment_record(group_id: str, member_id: str, current: Assignment | None) -> Pair:
+    """The current assignment of a member, or a tombstone."""
+    key = encode_key(Kind.ASSIGNMENT, group_id, member_id)
+    if current is None:
+        return key, None
+    out = bytearray(_VERSION + _INT32.pack(current.epoch) + _INT32.pack(current.previous_epoch))
+    out.append(current.state)
+    write_places(out, current.assigned, with_epochs=True)
+    write_places(out, current.revoking, with_epochs=True)
+    out.append(0)
+    return key, bytes(out)
+
+
+def matches_record(group_id: str, pattern: str, topics: tuple[str, ...] | None, wall_ms: int) -> Pair:
+    """The topics that match a regular expression, or a tombstone."""
+    key = encode_key(Kind.MATCHES, group_id, pattern)
+    if topics is None:
+        return key, None
+    out = bytearray(_VERSION)
+    write_texts(out, topics)
+    out += _INT64.pack(0) + _INT64.pack(wall_ms)  # the version of the metadata, which nobody needs
+    out.append(0)
+    return key, bytes(out)
+
+
+def group_tombstones(group_id: str) -> list[Pair]:
+    """The tombstones of a group that has no members."""
+    return [(encode_key(Kind.ASSIGNMENT_EPOCH, group_id), None), (encode_key(Kind.EPOCH, group_id), None)]
+
+
+def write_texts(out: bytearray, texts: tuple[str, ...]) -> None:
+    """Write an array of strings."""
+    write_unsigned(out, len(texts) + 1)
+    for text in texts:
+        write_compact_string(out, text)
+
+
+def write_places(out: bytearray, places: Mapping[Place, int], *, with_epochs: bool) -> None:
+    """Write partitions, grouped by topic. The tagged field has their epochs (KIP-1251)."""
+    topics: dict[bytes, list[tuple[int, int]]] = {}
+    for (topic_id, index), epoch in sorted(places.items()):
+        topics.setdefault(topic_id, []).append((index, epoch))
+    write_unsigned(out, len(topics) + 1)
+    for topic_id, parts in topics.items():
+        out += topic_id
+        write_unsigned(out, len(parts) + 1)
+        out += b"".join(_INT32.pack(index) for index, _ in parts)
+        if with_epochs:
+            epochs = bytearray()
+            write_unsigned(epochs, len(parts) + 1)
+            epochs += b"".join(_INT32.pack(epoch) for _, epoch in parts)
+            _tagged(out, bytes(epochs))
+        else:
+            out.append(0)
+
+
+# -- reading: each of these functions raises `RecordsError` if the value is damaged
+
+
+def read_consumer_key(kind: int, reader: Reader) -> ConsumerKey | None:
+    """Decode a key after its type. Return None if it is not a key of a consumer group."""
+    if kind not in set(Kind):
+        return None
+    named = kind not in {Kind.EPOCH, Kind.ASSIGNMENT_EPOCH}
+    return ConsumerKey(Kind(kind), reader.string(), reader.string() if named else "")
+
+
+def value_reader(raw: Buffer) -> Reader:
+    """Return a reader behind the version of a value."""
+    reader = Reader(raw)
+    reader.version()
+    reader.flexible = True
+    return reader
+
+
+def read_epoch(raw: Buffer) -> tuple[int, int]:
+    """Return the group epoch and the hash of the topics, or the assignment epoch and its time."""
+    reader = value_reader(raw)
+    return reader.int32(), int.from_bytes(reader.tagged().get(0, b"")[:8], "big", signed=True)
+
+
+read_assignment_epoch = read_epoch
+"""Both values have the same format."""
+
+
+def read_member(raw: Buffer) -> Subscription:
+    """Decode a member."""
+    reader = value_reader(raw)
+    instance_id, rack_id, client_id, client_host = (reader.nullable() for _ in range(4))
+    topics = tuple(reader.string() for _ in range(reader.count()))
+    pattern = reader.nullable() or ""
+    rebalance_timeout_ms = reader.int32()
+    assignor = reader.nullable()
+    classic = reader.tagged().get(0)
+    return Subscription(
+        instance_id,
+        rack_id,
+        client_id or "",
+        client_host or "",
+        topics,
+        pattern,
+        rebalance_timeout_ms,
+        assignor,
+        _read_classic(classic) if classic else None,
+    )
+
+
+def _read_classic(raw: bytes) -> ClassicMember | None:
+    reader = Reader(raw)
+    reader.flexible = True
+    if not reader.int8():
+        return None
+    session_timeout_ms = reader.int32()
+    protocols = []
+    for _ in range(reader.count()):
+        protocols.append((reader.string(), reader.blob()))
+        reader.tagged()
+    return ClassicMember(session_timeout_ms, protocols)
+
+
+def read_target(raw: Buffer) -> frozenset[Place]:
+    """Decode a target assignment."""
+    reader = value_reader(raw)
+    places = frozenset(read_places(reader))
+    reader.tagged()
+    return places
+
+
+def read_assignment(raw: Buffer) -> Assignment:
+    """Decode a current assignment."""
+    reader = value_reader(raw)
+    epoch, previous_epoch, state = reader.int32(), reader.int32(), reader.int8()
+    if state not in set(MemberState):
+        raise RecordsError(f"a member in the state {state}")
+    assigned, revoking = read_places(reader), read_places(reader)
+    reader.tagged()
+    return Assignment(epoch, previous_epoch, MemberState(state), assigned, revoking)
+
+
+def read_matches(raw: Buffer) -> tuple[str, ...]:
+    """Decode the topics that match a regular expression."""
+    reader = value_reader(raw)
+    return tuple(reader.string() for _ in range(reader.count()))
+
+
+def read_places(reader: Reader) -> dict[Place, int]:
+    """Read partitions with their epochs. Kafka before 4.3 wrote none; they are read as 0, which allows commits of each epoch."""
+    places: dict[Place, int] = {}
+    for _ in range(reader.count()):
+        topic_id = reader.uuid()
+        parts = [reader.int32() for _ in range(reader.count())]
+        tagged = Reader(reader.tagged().get(0, b"\0"))
+        tagged.flexible = True
+        epochs = [tagged.int32() for _ in range(tagged.count())]
+        places.update(zip([(topic_id, part) for part in parts], epochs or [0] * len(parts), strict=False))
+    return places

@@ -1,0 +1,93 @@
+"""The data of one member of a consumer group: its subscription and its assignment.
+
+The values are immutable. A change replaces them, and each of them is one record in `__consumer_offsets`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from enum import IntEnum
+from typing import Final, NamedTuple, TypeAlias
+
+from tautolog.core.groups.classic.members import Protocols
+
+Place: TypeAlias = tuple[bytes, int]
+"""A topic id and one of its partitions."""
+
+
+def by_topic(places: Iterable[Place]) -> dict[bytes, list[int]]:
+    """Return partitions by topic, both in order."""
+    topics: dict[bytes, list[int]] = {}
+    for topic_id, index in sorted(places):
+        topics.setdefault(topic_id, []).append(index)
+    return topics
+
+
+LEFT: Final = -1
+"""The epoch of a member that leaves."""
+LEFT_FOR_A_MOMENT: Final = -2
+"""The epoch of a static member that leaves, and keeps its partitions until its session expires."""
+
+
+class ClassicMember(NamedTuple):
+    """The additional settings of a member that uses the classic protocol in a consumer group."""
+
+    session_timeout_ms: int
+    protocols: Protocols
+
+
+class Process(NamedTuple):
+    """The process of a member of a streams group. The application answers queries at `endpoint`."""
+
+    topology_epoch: int = -1
+    process_id: str = ""
+    endpoint: tuple[str, int] | None = None
+    tags: tuple[tuple[str, str], ...] = ()
+
+
+class Subscription(NamedTuple):
+    """The identity of a member, and its wishes: topics, or a regular expression for them, and an assignor."""
+
+    instance_id: str | None = None
+    rack_id: str | None = None
+    client_id: str = ""
+    client_host: str = ""
+    topics: tuple[str, ...] = ()
+    pattern: str = ""
+    rebalance_timeout_ms: int = -1
+    assignor: str | None = None
+    classic: ClassicMember | None = None
+    process: Process = Process()
+
+    def wants(self) -> tuple[object, ...]:
+        """Return the fields that the assignors use. If they change, the group needs another target assignment."""
+        return self.topics, self.pattern, self.process.topology_epoch, self.process.process_id, self.process.tags
+
+
+class MemberState(IntEnum):
+    """The state of a member during a rebalance, with Kafka's numbers."""
+
+    STABLE = 0
+    """It has all partitions of its target."""
+    UNREVOKED_PARTITIONS = 1
+    """It must revoke partitions first."""
+    UNRELEASED_PARTITIONS = 2
+    """It waits for partitions that other members have not released."""
+
+
+class Assignment(NamedTuple):
+    """The partitions that a member has, with the epoch in which it got each of them.
+
+    The member has not yet revoked the partitions in `revoking`. `previous_epoch` is its epoch before the last change. A member whose
+    answer was lost sends it again.
+    """
+
+    epoch: int = 0
+    previous_epoch: int = 0
+    state: MemberState = MemberState.STABLE
+    assigned: Mapping[Place, int] = {}
+    revoking: Mapping[Place, int] = {}
+
+
+NOTHING: Final = Assignment()
+"""The assignment of a new member."""

@@ -1,0 +1,198 @@
+"""The start offsets of share groups: describe, change and delete them.
+
+A share group has no committed offsets. Instead, the share coordinator stores for each share-partition from where on records are not
+finished. Administrators can change this only while the group has no members.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from collections.abc import Set as AbstractSet
+from functools import partial
+from typing import Final, NamedTuple, TypeAlias, cast
+
+from tautolog.core.channel import BrokerChannel
+from tautolog.core.errors import ErrorCode
+from tautolog.core.groups.epoch_member import Place, by_topic
+from tautolog.core.groups.share.group import ShareGroup
+from tautolog.core.groups.share.heartbeats import NO_OFFSET, ShareHeartbeats
+from tautolog.core.groups.share.states import Errors, ShareStates, Summaries
+from tautolog.core.groups.table import Groups
+from tautolog.core.journal import Journal
+from tautolog.core.messages.list_offsets import (
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
+)
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.node import Answer, Outcome
+
+LIST_OFFSETS: Final = 2, (11, 11)
+CHANNEL: Final = "end-offsets"
+TIMEOUT_MS: Final = 5000
+_END: Final = -1
+
+
+class Start(NamedTuple):
+    """The start offset of a share-partition, or -1 if it has none. `lag` is the number of records after it that are not finished."""
+
+    offset: int = NO_OFFSET
+    leader_epoch: int = 0
+    lag: int = -1
+    error: ErrorCode = ErrorCode.NONE
+
+
+Starts: TypeAlias = dict[Place, Start]
+
+
+class ShareOffsets:
+    """The start offsets of the share groups of this broker. `groups` is the coordinator's table."""
+
+    def __init__(
+        self,
+        metadata: Metadata,
+        groups: Groups,
+        journal: Journal,
+        heartbeats: ShareHeartbeats,
+        states: ShareStates,
+        channel: BrokerChannel,
+    ) -> None:
+        self._metadata = metadata
+        self._groups = groups
+        self._journal = journal
+        self._heartbeats = heartbeats
+        self._states = states
+        self._channel = channel
+
+    # -- describe
+
+    def describe(self, group_id: str, places: Collection[Place], then: Callable[[Starts], None]) -> None:
+        """Find the start offsets of share-partitions, and their lags. Partitions that do not exist cost no request."""
+        by_id = self._metadata.image.by_id
+        existing = [place for place in places if place[0] in by_id and 0 <= place[1] < len(by_id[place[0]].partitions)]
+
+        def read(summaries: Summaries) -> None:
+            starts = dict.fromkeys(places, Start(error=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))
+            finished: dict[Place, int] = {}
+            for place, summary in summaries.items():
+                if isinstance(summary, ErrorCode):
+                    starts[place] = Start(error=summary)
+                    continue
+                starts[place] = Start(summary.start_offset, summary.leader_epoch)
+                if NO_OFFSET not in {summary.start_offset, summary.delivery_complete_count}:
+                    finished[place] = summary.start_offset + summary.delivery_complete_count
+
+            def found(ends: dict[Place, int | ErrorCode]) -> None:
+                for place, end in ends.items():
+                    if isinstance(end, ErrorCode):
+                        starts[place] = Start(error=end)
+                    else:
+                        starts[place] = starts[place]._replace(lag=end - finished[place])
+                then(starts)
+
+            self.find_ends(list(finished), found)
+
+        self._states.read(group_id, existing, read)
+
+    def find_ends(self, places: list[Place], then: Callable[[dict[Place, int | ErrorCode]], None]) -> None:
+        """Ask the leaders for the ends of partitions."""
+        ends: dict[Place, int | ErrorCode] = dict.fromkeys(places, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        known = self._metadata.image.by_id
+        names = {topic_id: known[topic_id].name for topic_id, _ in places if topic_id in known}
+        ids = {name: topic_id for topic_id, name in names.items()}
+        by_leader: dict[int, list[Place]] = {}
+        for topic_id, index in places:
+            if topic_id in names and index < len(known[topic_id].partitions):  # new partitions may be unknown here
+                by_leader.setdefault(known[topic_id].partitions[index].leader, []).append((topic_id, index))
+        if not by_leader:
+            then(ends)
+        waiting = set(by_leader)
+
+        def answered(leader: int, outcome: Outcome) -> None:
+            waiting.remove(leader)
+            ends.update(dict.fromkeys(by_leader[leader], ErrorCode.NOT_LEADER_OR_FOLLOWER))
+            if isinstance(outcome, Answer):
+                for topic in cast("ListOffsetsResponse", outcome.message).topics:
+                    for part in topic.partitions:
+                        end = ErrorCode(part.error_code) if part.error_code else part.offset
+                        ends[ids[topic.name], part.partition_index] = end
+            if not waiting:
+                then(ends)
+
+        for leader, led in by_leader.items():
+            topics = [
+                ListOffsetsTopic(names[topic_id], [ListOffsetsPartition(index, -1, _END) for index in indexes])
+                for topic_id, indexes in by_topic(led).items()
+            ]
+            body = ListOffsetsRequest(-1, 0, topics, TIMEOUT_MS)
+            self._channel.send(leader, CHANNEL, *LIST_OFFSETS, body, partial(answered, leader), timeout_ms=TIMEOUT_MS)
+
+    # -- change
+
+    def find_empty(self, group_id: str) -> ShareGroup | ErrorCode:
+        """Return a share group that has no members, or an error."""
+        error = self._journal.check(group_id) if group_id else ErrorCode.INVALID_GROUP_ID
+        if error:
+            return error
+        group = self._groups.share(group_id)
+        if group is None:
+            return ErrorCode.GROUP_ID_NOT_FOUND
+        return group if group.is_empty() else ErrorCode.NON_EMPTY_GROUP
+
+    def alter(self, group_id: str, starts: Mapping[Place, int], then: Callable[[Errors], None]) -> ErrorCode:
+        """Set start offsets. The group is created if it does not exist."""
+        group = self.find_empty(group_id)
+        if group is ErrorCode.GROUP_ID_NOT_FOUND and group_id not in self._groups:
+            group = ShareGroup(group_id)
+        if not isinstance(group, ShareGroup):
+            return group
+        if self._states.deletes(group_id):
+            return ErrorCode.COORDINATOR_NOT_AVAILABLE
+        return self._heartbeats.initialize(group, starts, then)
+
+    def delete(
+        self, group: ShareGroup, topics: AbstractSet[bytes], then: Callable[[dict[bytes, ErrorCode]], None]
+    ) -> ErrorCode:
+        """Delete the states of all partitions of these topics. If this fails, the topics stay in `deleting`."""
+        if self._states.initializes(group.group_id):
+            return ErrorCode.COORDINATOR_NOT_AVAILABLE
+        by_id = self._metadata.image.by_id
+        known = group.partitions
+        existing = topics & by_id.keys()
+        places = {place for place in known.initialized | known.initializing if place[0] in existing}
+        for topic_id in known.deleting & existing:
+            places |= {(topic_id, index) for index in range(len(by_id[topic_id].partitions))}
+
+        def deleted(errors: Errors) -> None:
+            results = dict.fromkeys(sorted(topics), ErrorCode.NONE)
+            results |= {topic_id: error for (topic_id, _), error in errors.items() if error}
+            done = {topic_id for topic_id, error in results.items() if not error}
+            if self._groups.get(group.group_id) is group:
+                self._heartbeats.set_partitions(group, group.partitions.deleted(done))
+            then(results)
+
+        error = self._heartbeats.set_partitions(group, known.delete(topics))
+        if not error:
+            self._states.delete(group.group_id, sorted(places), deleted)
+        return error
+
+    def delete_all(self, group_ids: Collection[str], then: Callable[[dict[str, ErrorCode]], None]) -> None:
+        """Delete the states of the share groups among these groups, if they have no members. `then` gets the errors."""
+        found = [group for group_id in group_ids if isinstance(group := self.find_empty(group_id), ShareGroup)]
+        errors: dict[str, ErrorCode] = {}
+        waiting = {group.group_id for group in found if group.partitions.names}
+        if not waiting:
+            then(errors)
+
+        def deleted(group_id: str, results: dict[bytes, ErrorCode]) -> None:
+            errors[group_id] = next((error for error in results.values() if error), ErrorCode.NONE)
+            waiting.remove(group_id)
+            if not waiting:
+                then(errors)
+
+        for group in found:
+            if group.partitions.names:
+                error = self.delete(group, frozenset(group.partitions.names), partial(deleted, group.group_id))
+                if error:
+                    deleted(group.group_id, {b"": error})

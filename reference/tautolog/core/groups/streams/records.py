@@ -1,0 +1,255 @@
+"""The records of streams groups in `__consumer_offsets`, in the formats of Kafka 4.4. So Kafka's tools can read them.
+
+    17  the group epoch, and a hash of the topics and of the assignor's configs
+    19  a member
+    20  the assignment epoch, and the time of the assignment
+    21  the target assignment of a member
+    22  the current assignment of a member
+    23  the topology
+
+All values have version 0. Reading raises `RecordsError` if a value is damaged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from types import SimpleNamespace
+from typing import Any, Final, NamedTuple
+
+from tautolog.core.groups.consumer import records as consumer_records
+from tautolog.core.groups.consumer.records import ConsumerKey, Kind, encode_key
+from tautolog.core.groups.epoch_member import Assignment, MemberState, Place, Process, Subscription
+from tautolog.core.groups.reader import Reader, answerable
+from tautolog.core.groups.streams import topology as streams_topology
+from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, by_subtopology, task, tasks_in
+from tautolog.core.messages._base import Buffer
+from tautolog.core.messages.streams_group_heartbeat import CopartitionGroup, KeyValue, Subtopology, TopicInfo, Topology
+from tautolog.core.records import fields
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.records.fields import INT8, INT16, INT32, INT32S, INT64, UINT16, Layout
+from tautolog.core.records.record import Pair
+
+_VERSION: Final = b"\0\0"
+_TYPES: Final = {
+    Kind.EPOCH: 17,
+    Kind.MEMBER: 19,
+    Kind.ASSIGNMENT_EPOCH: 20,
+    Kind.TARGET: 21,
+    Kind.ASSIGNMENT: 22,
+    Kind.TOPOLOGY: 23,
+}
+_KINDS: Final = {number: kind for kind, number in _TYPES.items()}
+
+
+class StreamsKey(ConsumerKey):
+    """The key of a streams group. `kind` says what the record stores."""
+
+    __slots__ = ()
+
+
+class _TaskIds(NamedTuple):
+    subtopology_id: str
+    partitions: list[int]
+    epochs: list[int] | None = []  # noqa: RUF012  # nothing changes it
+
+
+def _list(item: fields.Kind) -> fields.Kind:
+    """An array that is never null."""
+    nullable = fields.array(item)
+
+    def read(buffer: Buffer, position: int) -> tuple[Any, int]:
+        values, position = nullable.read(buffer, position)
+        return values or [], position
+
+    return fields.Kind(nullable.write, read)
+
+
+def _short(kind: fields.Kind) -> fields.Kind:
+    """A string that fits into an answer."""
+
+    def read(buffer: Buffer, position: int) -> tuple[Any, int]:
+        text, position = kind.read(buffer, position)
+        return answerable(text), position
+
+    return fields.Kind(kind.write, read)
+
+
+_STRING: Final = _short(fields.STRING)
+_NULLABLE_STRING: Final = _short(fields.NULLABLE_STRING)
+
+
+def _write_endpoint(out: bytearray, endpoint: tuple[str, int] | None) -> None:
+    INT8.write(out, -1 if endpoint is None else 1)
+    if endpoint is not None:
+        _ENDPOINT.write(out, SimpleNamespace(host=endpoint[0], port=endpoint[1]))
+
+
+def _read_endpoint(buffer: Buffer, position: int) -> tuple[tuple[str, int] | None, int]:
+    present, position = INT8.read(buffer, position)
+    if present < 0:
+        return None, position
+    endpoint, position = _ENDPOINT.read(buffer, position)
+    return (endpoint.host, endpoint.port), position
+
+
+_ENDPOINT: Final = Layout(SimpleNamespace, {"host": _STRING, "port": UINT16})
+_PAIRS: Final = _list(Layout(KeyValue, {"key": _STRING, "value": _STRING}).kind)
+_TASKS: Final = _list(
+    Layout(_TaskIds, {"subtopology_id": _STRING, "partitions": _list(INT32)}, {0: ("epochs", INT32S)}).kind
+)
+_TOPIC: Final = Layout(
+    TopicInfo, {"name": _STRING, "partitions": INT32, "replication_factor": INT16, "topic_configs": _PAIRS}
+)
+_COPARTITION: Final = Layout(
+    CopartitionGroup, dict.fromkeys(["source_topics", "source_topic_regex", "repartition_source_topics"], _list(INT16))
+)
+_SUBTOPOLOGY: Final = Layout(
+    Subtopology,
+    {
+        "subtopology_id": _STRING,
+        "source_topics": _list(_STRING),
+        "source_topic_regex": _list(_STRING),
+        "state_changelog_topics": _list(_TOPIC.kind),
+        "repartition_sink_topics": _list(_STRING),
+        "repartition_source_topics": _list(_TOPIC.kind),
+        "copartition_groups": _list(_COPARTITION.kind),
+    },
+)
+_TOPOLOGY: Final = Layout(Topology, {"epoch": INT32, "subtopologies": _list(_SUBTOPOLOGY.kind)})
+
+# The fields of the other values, in order. The tasks are active, standby and warm-up tasks.
+_EPOCH: Final = (INT32, INT64)
+_IDENTITY: Final = (_NULLABLE_STRING, _NULLABLE_STRING, _STRING, _STRING)
+_MEMBER: Final = (*_IDENTITY, INT32, INT32, _STRING, fields.Kind(_write_endpoint, _read_endpoint), _PAIRS)
+_TARGET: Final = (_TASKS, _TASKS, _TASKS)
+_ASSIGNMENT: Final = (INT32, INT32, INT8, *_TARGET, *_TARGET)
+
+# -- writing
+
+
+def _key(kind: Kind, group_id: str, member_id: str | None = None) -> bytes:
+    return encode_key(_TYPES[kind], group_id, member_id)
+
+
+def _value(kinds: Iterable[fields.Kind], *values: object) -> bytes:
+    out = bytearray(_VERSION)
+    for kind, value in zip(kinds, values, strict=True):
+        kind.write(out, value)
+    return bytes(out) + b"\0"
+
+
+def _task_ids(places: Iterable[Place], epochs: Mapping[Place, int] | None = None) -> list[list[_TaskIds]]:
+    active = [
+        _TaskIds(name, indexes, [] if epochs is None else [epochs[task(name, index)] for index in indexes])
+        for name, indexes in by_subtopology(places, ACTIVE)
+    ]
+    return [active, [_TaskIds(*ids) for ids in by_subtopology(places, STANDBY)], []]
+
+
+def epoch_record(group_id: str, epoch: int, topics_hash: int) -> Pair:
+    """The group epoch."""
+    return _key(Kind.EPOCH, group_id), _value(_EPOCH, epoch, topics_hash)
+
+
+def member_record(group_id: str, member_id: str, member: Subscription | None) -> Pair:
+    """A member, or a tombstone."""
+    key = _key(Kind.MEMBER, group_id, member_id)
+    if member is None:
+        return key, None
+    identity = member.instance_id, member.rack_id, member.client_id, member.client_host
+    *process, tags = member.process
+    return key, _value(_MEMBER, *identity, member.rebalance_timeout_ms, *process, [KeyValue(*tag) for tag in tags])
+
+
+def assignment_epoch_record(group_id: str, epoch: int, wall_ms: int) -> Pair:
+    """The assignment epoch."""
+    return _key(Kind.ASSIGNMENT_EPOCH, group_id), consumer_records.assignment_epoch_record(group_id, epoch, wall_ms)[1]
+
+
+def target_record(group_id: str, member_id: str, places: Iterable[Place] | None) -> Pair:
+    """The target assignment of a member, or a tombstone."""
+    return _key(Kind.TARGET, group_id, member_id), None if places is None else _value(_TARGET, *_task_ids(list(places)))
+
+
+def assignment_record(group_id: str, member_id: str, current: Assignment | None) -> Pair:
+    """The current assignment of a member, or a tombstone. The numbers of the states begin with 1."""
+    key = _key(Kind.ASSIGNMENT, group_id, member_id)
+    if current is None:
+        return key, None
+    tasks = [ids for places in (current.assigned, current.revoking) for ids in _task_ids(places, places)]
+    return key, _value(_ASSIGNMENT, current.epoch, current.previous_epoch, current.state + 1, *tasks)
+
+
+def topology_record(group_id: str, topology: Topology) -> Pair:
+    """The topology."""
+    return _key(Kind.TOPOLOGY, group_id), _VERSION + _TOPOLOGY.encode(topology)
+
+
+def group_tombstones(group_id: str) -> list[Pair]:
+    """The tombstones of a group that has no members."""
+    return [(_key(kind, group_id), None) for kind in (Kind.ASSIGNMENT_EPOCH, Kind.TOPOLOGY, Kind.EPOCH)]
+
+
+# -- reading
+
+
+def read_streams_key(number: int, reader: Reader) -> StreamsKey | None:
+    """Decode a key after its type. Return None if it is not a key of a streams group."""
+    kind = _KINDS.get(number)
+    if kind is None:
+        return None
+    named = kind in {Kind.MEMBER, Kind.TARGET, Kind.ASSIGNMENT}
+    return StreamsKey(kind, reader.string(), reader.string() if named else "")
+
+
+def _read(kinds: Iterable[fields.Kind], raw: Buffer) -> list[Any]:
+    values, position = [], len(_VERSION)
+    for kind in kinds:
+        value, position = kind.read(raw, position)
+        values.append(value)
+    return values
+
+
+def _places(active: list[_TaskIds], standby: list[_TaskIds], warmup: list[_TaskIds]) -> dict[Place, int]:
+    places = dict.fromkeys(tasks_in(active, ACTIVE) + tasks_in(standby + warmup, STANDBY), 0)
+    for ids in active:
+        places.update(zip(tasks_in([ids], ACTIVE), ids.epochs or (), strict=False))
+    return places
+
+
+def read_epoch(raw: Buffer) -> tuple[int, int]:
+    """Return the group epoch and the hash."""
+    epoch, topics_hash = _read(_EPOCH, raw)
+    return epoch, topics_hash
+
+
+read_assignment_epoch = consumer_records.read_assignment_epoch
+
+
+def read_member(raw: Buffer) -> Subscription:
+    """Decode a member."""
+    *identity, timeout_ms, topology_epoch, process_id, endpoint, tags = _read(_MEMBER, raw)
+    process = Process(topology_epoch, process_id, endpoint, tuple((tag.key, tag.value) for tag in tags))
+    return Subscription(*identity)._replace(rebalance_timeout_ms=timeout_ms, process=process)
+
+
+def read_target(raw: Buffer) -> frozenset[Place]:
+    """Decode a target assignment."""
+    return frozenset(_places(*_read(_TARGET, raw)))
+
+
+def read_assignment(raw: Buffer) -> Assignment:
+    """Decode a current assignment."""
+    epoch, previous_epoch, state, *tasks = _read(_ASSIGNMENT, raw)
+    if state - 1 not in set(MemberState):
+        raise RecordsError(f"a member in the state {state}")
+    return Assignment(epoch, previous_epoch, MemberState(state - 1), _places(*tasks[:3]), _places(*tasks[3:]))
+
+
+def read_topology(raw: Buffer) -> Topology:
+    """Decode a topology."""
+    topology, _ = _TOPOLOGY.read(raw, len(_VERSION))
+    problem = streams_topology.problem(topology)
+    if problem is not None:
+        raise RecordsError(problem)
+    return topology

@@ -1,0 +1,185 @@
+"""Runs the demo: broker, producer, three workers, kill -9, restart, and a last read of everything.
+
+The result is a history and a few measurements. The checkers decide the verdict.
+"""
+
+from __future__ import annotations
+
+import shutil
+import threading
+import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+from pathlib import Path
+
+import attrs
+from kafka import KafkaConsumer, KafkaProducer, TopicPartition
+from kafka.admin import KafkaAdminClient
+from kafka.errors import KafkaTimeoutError
+
+from tautolog.demo.broker import Brokers
+from tautolog.demo.orders import worker
+from tautolog.demo.workers import Workers
+from tautolog.history.file import HistoryFile
+from tautolog.local.load.clients import (
+    PATIENT,
+    PRODUCING,
+    OrderProducer,
+    read_everything,
+    silence_client_log,
+)
+
+PARTITIONS, WORKERS, ORDERS, RATE = 6, 3, 6000, 1200
+GROUP_SECONDS, READ_SECONDS = 300.0, 300.0
+TOPIC, PRODUCER = "orders", "demo-producer"
+PLACES = [TopicPartition(TOPIC, part) for part in range(PARTITIONS)]
+RULES = "at-least-once"
+"""The rules of the checkers for the demo's clients. The history names them."""
+HISTORY = "history.jsonl"
+"""The first file that a demo writes. A folder with this file belongs to an earlier demo."""
+
+Progress = Callable[[str, float], None]
+"""Called with one line of text and the part of the run that is done, from 0 to 1."""
+Fault = Callable[[Brokers, HistoryFile], float]
+"""A fault in the middle of the run. It returns the seconds that the restart of a broker took."""
+
+
+class ForeignFolderError(Exception):
+    """The folder is not empty and does not belong to an earlier demo."""
+
+
+@attrs.frozen(kw_only=True)
+class Measurements:
+    """The measurements of the demo.
+
+    Attributes:
+        history: the file with the history.
+        acknowledged: how many orders the broker acknowledged.
+        unknown: how many orders ended without an acknowledgement.
+        processed: how many orders the workers' results contain.
+        unavailable_seconds: the longest time without an acknowledgement.
+        restart_seconds: how long the killed broker took to start again.
+
+    """
+
+    history: Path
+    acknowledged: int
+    unknown: int
+    processed: int
+    unavailable_seconds: float
+    restart_seconds: float
+
+
+def run(folder: Path, progress: Progress, defect: str | None = None, count: int = 1) -> Measurements:
+    """Run the demo with `count` brokers in `folder` and replace an earlier one there. No process is left behind.
+
+    Raises:
+        ForeignFolderError: the folder holds files that no demo has written.
+
+    """
+    silence_client_log()
+    if folder.exists() and any(folder.iterdir()) and not (folder / HISTORY).exists():
+        raise ForeignFolderError(f"{folder} is not empty and holds no earlier demo; choose another folder")
+    for name in ("data", "store.sqlite", "store.sqlite-wal", "store.sqlite-shm", "broker.log", "workers.log"):
+        target = folder / name
+        shutil.rmtree(target) if target.is_dir() else target.unlink(missing_ok=True)
+    folder.mkdir(parents=True, exist_ok=True)
+    return run_with(Brokers(folder, count, defect), kill_the_leader, progress)
+
+
+def run_with(
+    brokers: Brokers, fault: Fault, progress: Progress, orders: int = ORDERS, rate: int = RATE
+) -> Measurements:
+    """Send `orders`, `rate` a second, through these brokers, and cause the fault half-way."""
+    workers = Workers(brokers.folder, brokers.folder / HISTORY, WORKERS)
+    with HistoryFile(brokers.folder / HISTORY) as recorder:
+        try:
+            return _run(brokers, workers, recorder, fault, progress, orders, rate)
+        finally:
+            workers.stop()
+            brokers.stop()
+
+
+def kill_the_leader(brokers: Brokers, recorder: HistoryFile) -> float:
+    """Kill the broker that leads the first partition with kill -9, and start it again."""
+    victim = leader(brokers.bootstrap)
+    recorder.event("nemesis", "info", "kill", f"broker-{victim}")
+    brokers.kill(victim)
+    threading.Event().wait(0.3 if brokers.count == 1 else 2.0)  # the other brokers of a cluster continue alone
+    restart_seconds = brokers.restart(victim)
+    recorder.event("nemesis", "info", "restart", f"broker-{victim}")
+    return restart_seconds
+
+
+def _run(
+    brokers: Brokers,
+    workers: Workers,
+    recorder: HistoryFile,
+    fault: Fault,
+    progress: Progress,
+    orders: int,
+    rate: int,
+) -> Measurements:
+    progress("starting the broker" if brokers.count == 1 else f"starting {brokers.count} brokers", 0.0)
+    recorder.event("cluster", "info", "rules", RULES)
+    brokers.start()
+    admin = KafkaAdminClient(bootstrap_servers=brokers.bootstrap, **PATIENT)
+    admin.create_topics({TOPIC: {"num_partitions": PARTITIONS, "replication_factor": -1}})
+    admin.close()
+    workers.start(brokers.bootstrap)
+    client = KafkaProducer(bootstrap_servers=brokers.bootstrap, client_id=PRODUCER, **PRODUCING)
+    producer = OrderProducer(client, recorder, PLACES, range(orders), rate)
+    producer.thread.start()
+    pause = threading.Event()
+    while producer.sent < orders // 2 and not producer.finished.is_set():
+        progress(f"{producer.acknowledged} orders acknowledged", producer.sent / orders * 0.8)
+        pause.wait(0.05)
+    progress("kill -9", 0.4)
+    restart_seconds = fault(brokers, recorder)
+    while not producer.finished.wait(0.05):
+        progress(f"{producer.acknowledged} orders acknowledged", producer.sent / orders * 0.8)
+    with suppress(KafkaTimeoutError):  # the producer has this failure, too
+        client.close(timeout=5)
+    progress("waiting for the workers", 0.9)
+    wait_for_group(brokers.bootstrap, workers, GROUP_SECONDS)
+    if code := workers.stop():
+        recorder.event("cluster", "info", "incomplete", f"the workers ended with exit code {code}: read {workers.log}")
+    progress("reading everything once more", 0.95)
+    with closing(KafkaConsumer(bootstrap_servers=brokers.bootstrap, client_id="demo-reader", **PATIENT)) as reader:
+        read_everything(reader, recorder, PLACES, READ_SECONDS)
+    if producer.failure is not None:
+        problem = f"the producer failed: {type(producer.failure).__name__}: {producer.failure}"
+        recorder.event("cluster", "info", "incomplete", problem)
+    progress("done", 1.0)
+    return Measurements(
+        history=recorder.path,
+        acknowledged=producer.acknowledged,
+        unknown=producer.unknown,
+        processed=workers.processed(),
+        unavailable_seconds=producer.unavailable_ns / 1e9,
+        restart_seconds=restart_seconds,
+    )
+
+
+def leader(bootstrap: str) -> int:
+    """Return the broker that leads partition 0."""
+    admin = KafkaAdminClient(bootstrap_servers=bootstrap, **PATIENT)
+    try:
+        (topic,) = admin.describe_topics([TOPIC])
+        return next(int(part["leader_id"]) for part in topic["partitions"] if part["partition_index"] == 0)
+    finally:
+        admin.close()
+
+
+def wait_for_group(bootstrap: str, workers: Workers, seconds: float) -> None:
+    """Wait until the group has committed the end of every partition, the workers have ended, or time is up."""
+    consumer = KafkaConsumer(bootstrap_servers=bootstrap, client_id="demo-lag", group_id=worker.group, **PATIENT)
+    pause, deadline = threading.Event(), time.monotonic() + seconds
+    try:
+        ends = consumer.end_offsets(PLACES)
+        while time.monotonic() < deadline and workers.running:
+            if all((consumer.committed(place) or 0) >= ends[place] for place in PLACES):
+                return
+            pause.wait(0.1)
+    finally:
+        consumer.close(autocommit=False)

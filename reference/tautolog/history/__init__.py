@@ -1,0 +1,1 @@
+"""Writes histories in the format of the checkers. It imports no other package."""

@@ -1,0 +1,287 @@
+"""The brokers of one cluster, behind a proxy that can cut off and slow down their clients."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import signal
+from base64 import b64encode
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import ExitStack
+from itertools import count
+from pathlib import Path
+from typing import Any, Final
+
+from tautolog.core.configs.broker import REPLICATION_FACTORS, BrokerConfig
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages._base import Message
+from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.core.messages.delete_groups import DeleteGroupsRequest
+from tautolog.core.messages.delete_topics import DeleteTopicsRequest
+from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.core.messages.list_groups import ListGroupsRequest
+from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
+from tautolog.core.node import Call, Failure, Outcome
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.records.record import batch_records
+from tautolog.local.broker_process import BrokerError, BrokerProcess
+from tautolog.local.proxy import Proxy, reserve
+from tautolog.net.calls import Calls
+from tautolog.net.directory import fresh_id
+from tautolog.net.node import Fsync
+from tautolog.net.run import Options
+from tautolog.wire import fetched
+
+FETCH: Final = (1, (4, 12))
+LIST_OFFSETS: Final = (2, (5, 7))
+METADATA: Final = (3, (4, 8))
+CREATE_TOPICS: Final = (19, (5, 7))
+DELETE_TOPICS: Final = (20, (1, 5))
+LIST_GROUPS: Final = (16, (0, 4))
+DELETE_GROUPS: Final = (42, (0, 2))
+"""API keys, and the versions that the requests here can have."""
+CONSUMER, ANY_REPLICA = -1, -2
+"""The replica ids in a request for offsets. The second one gets the end of the log."""
+LATEST, EARLIEST = -1, -2
+TIMEOUT_MS: Final = 30_000
+LEADER_S: Final = 60.0
+"""How long a partition may have no leader."""
+POLL_S: Final = 0.005
+
+
+class Cluster:
+    """Brokers, numbered from 1. `settings` are their configs. `folder` gets their data, and the log `broker.log`."""
+
+    def __init__(self, folder: Path, brokers: int, settings: dict[str, str]) -> None:
+        complaint = BrokerConfig.check(settings)
+        if complaint is not None:
+            raise BrokerError(complaint)
+        self.folder = folder
+        self.proxy = Proxy(brokers, lambda number: ("127.0.0.1", ports[number - 1]))
+        self._log = (folder / "broker.log").open("a", encoding="utf-8")
+        self._stack = ExitStack()
+        ports = reserve(2 * brokers, self._stack)
+        voters = tuple((number, "127.0.0.1", ports[-number]) for number in range(1, brokers + 1))
+        defaults = {
+            "broker.session.timeout.ms": "3000",
+            "group.initial.rebalance.delay.ms": "0",
+            "min.insync.replicas": str(min(2, brokers)),
+            "offsets.topic.num.partitions": "1",
+            **dict.fromkeys(REPLICATION_FACTORS, str(min(3, brokers))),
+        }
+        cluster_id = fresh_id()
+        self.brokers: dict[int, BrokerProcess] = {}
+        for number, address in enumerate(self.proxy.addresses, 1):
+            options = Options(
+                folder / "data" / str(number),
+                port=ports[number - 1],
+                advertise=("127.0.0.1", int(address.rpartition(":")[2])),
+                fsync=Fsync.NEVER,
+                node_id=number,
+                settings=defaults | settings,
+                cluster_id=cluster_id,
+                node_listen=("127.0.0.1", ports[-number]) if brokers > 1 else None,
+                voters=voters if brokers > 1 else (),
+            )
+            self.brokers[number] = BrokerProcess(number, options, self._write, self.proxy.refuse)
+        self._ports = ports
+        self._numbers = count(1)
+        self._outcomes: dict[int, asyncio.Future[Outcome]] = {}
+        self._calls = Calls(lambda number, outcome: self._outcomes.pop(number).set_result(outcome))
+        self._serving = asyncio.create_task(self.proxy.serve())
+
+    async def start(self) -> None:
+        """Start all brokers. They are ready when a majority of them runs, so they start at the same time."""
+        await self._each(self.brokers, self._start)
+
+    async def stop(self) -> None:
+        """End everything, and delete the data."""
+        await self._each(self.brokers, lambda broker: broker.end(signal.SIGKILL))
+        self._calls.close()
+        self.proxy.heal()
+        self._serving.cancel()
+        await asyncio.wait([self._serving])
+        self._log.close()
+        self._stack.close()
+        shutil.rmtree(self.folder / "data", ignore_errors=True)
+
+    async def _start(self, broker: BrokerProcess) -> None:
+        await broker.start()
+        await self.proxy.accept(broker.number)
+
+    def _write(self, line: str) -> None:
+        self._log.write(f"{line}\n")
+        self._log.flush()
+
+    async def _each(self, numbers: Iterable[int], action: Callable[[BrokerProcess], Awaitable[None]]) -> None:
+        await asyncio.gather(*(action(self.brokers[number]) for number in numbers))
+
+    # faults
+
+    async def kill(self, numbers: list[int]) -> None:
+        """Kill brokers with kill -9."""
+        await self._each(numbers, lambda broker: broker.end(signal.SIGKILL))
+
+    async def restart(self, numbers: list[int]) -> None:
+        """Stop brokers if they run, and start them again on the same data. No fault is left."""
+        await self.resume(numbers)
+        await self._each(numbers, lambda broker: broker.end(signal.SIGTERM))
+        await self._each(numbers, self._start)
+
+    async def pause(self, numbers: list[int]) -> None:
+        """Freeze brokers. Their connections stay open."""
+        for number in numbers:
+            self.brokers[number].pause(paused=True)
+
+    async def cut_off(self, numbers: list[int]) -> None:
+        """Let nothing through between brokers and their clients."""
+        for number in numbers:
+            self.proxy.cut(None, number)
+
+    async def slow_down(self, numbers: list[int], seconds: float) -> None:
+        """Delay everything between brokers and their clients."""
+        for number in numbers:
+            self.proxy.slow_down(number, seconds)
+
+    async def resume(self, numbers: list[int]) -> None:
+        """End `pause`, `cut_off` and `slow_down`."""
+        for number in numbers:
+            self.brokers[number].pause(paused=False)
+            self.proxy.heal(number)
+
+    async def repair(self, numbers: list[int]) -> None:
+        """Let all brokers run and answer."""
+        await self.resume(numbers)
+        await self._each(numbers, self._start)
+
+    async def fill_disk(self, numbers: list[int]) -> None:
+        """Let every write of brokers fail."""
+        for number in numbers:
+            self.brokers[number].fill_disk()
+
+    # topics
+
+    async def create_topic(self, name: str, partitions: int, configs: dict[str, str]) -> None:
+        """Create a topic, and wait until every broker that runs can serve it. -1 partitions means the default of the brokers."""
+        wanted = [CreatableTopicConfig(key, value) for key, value in configs.items()]
+        topic = CreatableTopic(name=name, num_partitions=partitions, replication_factor=-1, configs=wanted)
+        answer = await self._ask(CREATE_TOPICS, CreateTopicsRequest(topics=[topic], timeout_ms=TIMEOUT_MS))
+        code, text = answer.topics[0].error_code, answer.topics[0].error_message
+        if code:
+            raise BrokerError(f"topic {name} cannot be created: {text or ErrorCode(code).name}")
+        for number in self._answering():
+            await self._until_led(name, 0, number)
+
+    async def leader(self, topic: str, partition: int) -> int:
+        """Return the broker that leads a partition. If it is down or paused, wait for the next leader."""
+        return await self._until_led(topic, partition)
+
+    async def partitions(self, topic: str) -> int:
+        """Return how many partitions a topic has, or 0 if it does not exist. One broker may hear of a new topic before another."""
+        found = [(await self._topics(topic, number, create=False))[0] for number in [None, *self._answering()[1:]]]
+        if found[0].error_code == ErrorCode.INVALID_TOPIC_EXCEPTION:
+            raise BrokerError(f"{topic!r} is no valid name for a topic")
+        return max(len(one.partitions) for one in found)
+
+    async def offsets(self, topic: str, partition: int, committed: bool) -> list[int] | None:  # noqa: FBT001  # a command is a list
+        """Return the first offset, the end that a consumer sees, and the end of the log. None means: ask again."""
+        found = []
+        for replica, timestamp in ((CONSUMER, EARLIEST), (CONSUMER, LATEST), (ANY_REPLICA, LATEST)):
+            wanted = ListOffsetsTopic(topic, [ListOffsetsPartition(partition, -1, timestamp)])
+            body = ListOffsetsRequest(replica, committed and replica == CONSUMER, [wanted])
+            answer = await self._ask_leader(topic, partition, LIST_OFFSETS, body)
+            if answer is None or answer.topics[0].partitions[0].error_code:
+                return None
+            found.append(answer.topics[0].partitions[0].offset)
+        return found
+
+    async def fetch(self, topic: str, partition: int, start: int, end: int, committed: bool) -> list[Any] | None:  # noqa: FBT001  # same
+        """Return the offset for the next call, and some records between `start` and `end`. None means: ask again."""
+        wanted = FetchTopic(
+            topic, partitions=[FetchPartition(partition, fetch_offset=start, partition_max_bytes=1 << 20)]
+        )
+        answer = await self._ask_leader(
+            topic, partition, FETCH, FetchRequest(isolation_level=committed, topics=[wanted])
+        )
+        if answer is None or not answer.responses:
+            return None
+        data = answer.responses[0].partitions[0]
+        if (
+            data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+        ):  # retention has deleted records, or a new leader lacks some
+            now = await self.offsets(topic, partition, committed)
+            return now and [now[0] if start < now[0] else end, []]
+        following, rows = start, []
+        try:
+            for batch, visible in fetched.batches(data):
+                following = batch.next_offset
+                for record in batch_records(data.records, batch) if visible else ():
+                    if start <= record.offset < end:
+                        times = record.timestamp, int(batch.log_append_time)
+                        content = _text(record.key), _text(record.value), [(n, _text(v)) for n, v in record.headers]
+                        rows.append([batch.leader_epoch, record.offset, *times, *content])
+        except RecordsError as error:
+            raise BrokerError(f"partition {partition} of {topic} cannot be read: {error}") from None
+        return [following, rows] if following > start else None
+
+    async def _ask_leader(self, topic: str, partition: int, api: tuple[int, tuple[int, int]], body: Message) -> Any:
+        """Return the answer of the leader of a partition, or None if no broker that runs is known to lead it."""
+        (found,) = await self._topics(topic, create=False)
+        leader = next((one.leader_id for one in found.partitions if one.partition_index == partition), None)
+        return await self._ask(api, body, leader) if leader in self._answering() else None
+
+    async def clean(self) -> None:
+        """Delete all topics of clients, and all groups without members."""
+        topics = await self._topics(None)
+        names = [str(topic.name) for topic in topics if not topic.is_internal]
+        if names:
+            await self._ask(DELETE_TOPICS, DeleteTopicsRequest(topic_names=names, timeout_ms=TIMEOUT_MS))
+        for number in self._answering():
+            groups = [group.group_id for group in (await self._ask(LIST_GROUPS, ListGroupsRequest(), number)).groups]
+            if groups:
+                await self._ask(DELETE_GROUPS, DeleteGroupsRequest(groups_names=groups), number)
+
+    async def _until_led(self, topic: str, partition: int, asked: int | None = None) -> int:
+        deadline = asyncio.get_running_loop().time() + LEADER_S
+        while asyncio.get_running_loop().time() < deadline:
+            found = (await self._topics(topic, asked))[0]
+            leaders = {known.partition_index: known.leader_id for known in found.partitions}
+            if found.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION:
+                raise BrokerError(f"{topic!r} is no valid name for a topic")
+            if leaders and partition not in leaders:
+                raise BrokerError(f"topic {topic} has no partition {partition}: it has {len(leaders)}, from 0 on")
+            if leaders.get(partition) in self._answering():
+                return leaders[partition]
+            await asyncio.sleep(POLL_S)
+        raise BrokerError(f"partition {partition} of {topic} had no leader for {LEADER_S:g} s")
+
+    async def _topics(
+        self, name: str | None, asked: int | None = None, *, create: bool = True
+    ) -> list[MetadataResponseTopic]:
+        """Describe one topic, or all. With `create`, a topic that does not exist is created, as for every client."""
+        wanted = None if name is None else [MetadataRequestTopic(name=name)]
+        body = MetadataRequest(wanted, allow_auto_topic_creation=create)
+        topics: list[MetadataResponseTopic] = (await self._ask(METADATA, body, asked)).topics
+        return topics
+
+    def _answering(self) -> list[int]:
+        return [number for number, broker in self.brokers.items() if broker.pid and not broker.paused]
+
+    async def _ask(self, api: tuple[int, tuple[int, int]], body: Message, asked: int | None = None) -> Any:
+        """Send a request to one broker, past the proxy. Return the answer."""
+        answering = self._answering()
+        if not answering:
+            raise BrokerError("no broker runs: call restart() or resume() first")
+        number = next(self._numbers)
+        outcome = self._outcomes[number] = asyncio.get_running_loop().create_future()
+        to = ("127.0.0.1", self._ports[(asked or answering[0]) - 1])
+        self._calls.send(Call(number, to, "test", *api, body, TIMEOUT_MS))
+        result = await outcome
+        if isinstance(result, Failure):
+            raise BrokerError(f"broker {asked or answering[0]} does not answer: {result}")
+        return result.message
+
+
+def _text(data: bytes | None) -> str | None:
+    return None if data is None else b64encode(data).decode()

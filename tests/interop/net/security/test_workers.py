@@ -1,0 +1,133 @@
+"""A worker logs in, works with exactly the permissions of the guide, and names what is refused."""
+
+import asyncio
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+from aiokafka import TopicPartition
+from click.testing import CliRunner
+
+from support.secured import Secured
+from support.workers import QUICK, running, until
+from tautolog.cli.main import tautolog
+from tautolog.client import configs as client_config
+from tautolog.worker import Reject, Worker, WorkerError
+from tautolog.worker import connection as worker_connection
+from tautolog.worker import running as worker_running
+from tautolog.worker.kafka import Admin
+
+GUIDE = Path(__file__).parents[4] / "docs/how-to/permissions-and-quotas.md"
+
+
+def worker_with(config, group="shop", **settings):
+    security, others = client_config.split(config)
+    kafka = QUICK | client_config.for_aiokafka(security)
+    return Worker(group, bootstrap=others["bootstrap.servers"], store="memory:", kafka=kafka, **settings)
+
+
+def run_until_ready(worker):
+    asyncio.run(worker.run(lambda _: worker.stop()))
+
+
+@pytest.mark.parametrize("mechanism", ["SCRAM-SHA-512", "OAUTHBEARER"])
+def test_worker_logs_in(secured, mechanism):
+    worker, lines = worker_with(secured.client_config("SASL_SSL", mechanism)), []
+    worker.on("logins")(lambda _: None)
+    asyncio.run(worker.run(lambda line: (lines.append(line), worker.stop())))
+    assert "is ready" in lines[0]
+
+
+@pytest.mark.parametrize(
+    ("listener", "login", "sentence"),
+    [
+        ("SASL_SSL", {"password": "a typo"}, "refuses the login with SCRAM-SHA-256: .* the user admin or its password"),
+        ("SASL_PLAINTEXT", {"mechanism": "PLAIN", "password": "a typo"}, "refuses the login with PLAIN"),
+        ("EXPIRED", {}, "certificate of the broker .* is not trusted: certificate has expired"),
+        ("SSL", {}, "refuses? the certificate"),
+    ],
+)
+def test_refused_login_or_certificate_is_named(secured, monkeypatch, listener, login, sentence):
+    monkeypatch.setattr(worker_running, "CONNECT_SECONDS", 2)
+    worker = worker_with(secured.client_config(listener, **login))
+    worker.on("logins")(lambda _: None)
+    with pytest.raises(WorkerError, match=sentence):
+        run_until_ready(worker)
+
+
+def test_permissions_of_the_guide_are_enough_and_each_missing_one_is_named(tmp_path):
+    authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+    section = GUIDE.read_text(encoding="utf-8").partition("## Allow a worker")[2].partition("\n## ")[0]
+    topic, letters, create, group, transactions = re.findall(r"^tautolog (acl add .*)$", section, re.MULTILINE)
+
+    def admin(line, stdin=""):
+        config = broker.client_config("SASL_SSL")
+        options = ["--bootstrap", config.pop("bootstrap.servers")]
+        options += [text for pair in config.items() for text in ("-X", "=".join(pair))]
+        result = CliRunner().invoke(tautolog, [*shlex.split(line), *options], input=stdin)
+        assert result.exit_code == 0, result.output
+        return result.output
+
+    def billing():
+        config = broker.client_config("SASL_SSL", user="billing", password="secret")
+        worker = worker_with(config, "billing", guarantee="transactional")
+
+        @worker.on("orders")
+        async def process(order):
+            if order.value == b"bad":
+                raise Reject("bad")
+            order.transaction.send("invoices", order.value)
+
+        return worker
+
+    async def is_committed():
+        security, others = client_config.split(broker.client_config("SASL_SSL"))
+        async with Admin(others["bootstrap.servers"], client_config.for_aiokafka(security)) as client:
+            found = await client.committed("billing", [TopicPartition("orders", 0)])
+        return [one.offset for one in found.values()] == [2]
+
+    async def work():
+        async with running(billing()) as (task,):
+            await until(lambda: task.done() or is_committed())
+            admin(group.replace("acl add", "acl delete"))
+            await asyncio.wait([task])
+
+    with Secured(tmp_path, {"authorizer.class.name": authorizer, "super.users": "User:admin"}) as broker:
+        admin("user add billing", "secret\n")
+        admin("topic create invoices")
+        admin("topic create orders --partitions 1")
+        admin("produce orders", "good\nbad\n")
+        for line, sentence in (
+            (topic, "permission denied for the topic orders "),
+            (letters, "dead-letter topic orders.dead cannot be used: permission denied"),
+            (create, "dead-letter topic orders.dead cannot be created: permission denied"),
+            (group, "permission denied for the group billing"),
+            (transactions, "permission denied for the transactional id billing-orders-0"),
+        ):
+            with pytest.raises(WorkerError, match=sentence):
+                asyncio.run(billing().run())
+            admin(line)
+        with pytest.raises(WorkerError, match="permission denied for the group"):
+            asyncio.run(work())
+        assert (admin("consume invoices"), admin("consume orders.dead")) == ("good\n", "bad\n")
+
+
+@pytest.mark.nightly
+def test_login_that_is_refused_later_is_named(secured, caplog):
+    """The sessions of this listener expire after three seconds, so the worker logs in again."""
+    worker = worker_with(secured.client_config("BRIEF"), "later")
+    worker.kafka["metadata_max_age_ms"] = 200
+    worker.on("logins")(lambda _: None)
+    real, wrong = worker_connection.log_in, {}
+
+    async def scenario():
+        task = asyncio.create_task(worker.run(lambda _: wrong.update(sasl_plain_password="changed")))
+        await until(lambda: "or its password" in caplog.text or task.done())
+        assert not task.done(), "the worker keeps trying"
+        worker.stop()
+        await task
+
+    with pytest.MonkeyPatch.context() as patches:
+        patches.setattr(worker_connection, "log_in", lambda settings, *rest: real(settings | wrong, *rest))
+        asyncio.run(scenario())

@@ -1,0 +1,64 @@
+"""Under faults, whole brokers behave like the models. Without a protection they do not."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from itertools import count
+
+import pytest
+
+from properties.core import test_cluster_faults
+from support import cluster_world
+from support.traces import validated
+from tautolog.campaign.invariants import BrokenInvariant
+from tautolog.core.broker import Broker
+from tautolog.core.errors import InvariantBroken
+from tautolog.core.ports import StorageError
+from tautolog.core.protections import Protection
+from tautolog.refinement.traces import Traces
+
+
+def traced(monkeypatch, seed, *without):
+    """Run producers with faults, and check the traces of the quorum and of one partition."""
+    traces = Traces(count().__next__, Broker, "orders")
+    monkeypatch.setattr(cluster_world, "Broker", traces.make_broker)
+    with suppress(*(AssertionError, BrokenInvariant, InvariantBroken) if without else ()):
+        test_cluster_faults.play(seed, without=frozenset(without))
+    return {model: validated(trace.decode().splitlines()) for model, trace in traces.files().items()}
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_brokers_conform_to_their_models(monkeypatch, seed):
+    found = traced(monkeypatch, seed)
+    assert {model: one.reason for model, one in found.items()} == {"quorum": "", "replication-elr": ""}
+    assert found["replication-elr"].events > 30
+
+
+def test_failed_start_is_not_part_of_the_trace(monkeypatch):
+    traces = Traces(count().__next__, Broker, "orders")
+    monkeypatch.setattr(cluster_world, "Broker", traces.make_broker)
+    world = cluster_world.ClusterWorld(1).start()
+    process = world.processes[1]
+    process.kill()
+    process.disk.fail("read")
+    with pytest.raises(StorageError):
+        process.start()
+    process.start()
+    world.run(5000)
+    assert validated(traces.files()["quorum"].decode().splitlines()).verdict == "holds"
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("first", range(0, 1000, 100))
+def test_brokers_conform_to_their_models_in_a_thousand_runs(monkeypatch, first):
+    found = {seed: traced(monkeypatch, seed) for seed in range(first, first + 100)}
+    wrong = {(seed, model): one.reason for seed, run in found.items() for model, one in run.items()}
+    assert {place: reason for place, reason in wrong.items() if reason} == {}
+
+
+def test_partition_without_a_protection_is_rejected_at_the_wrong_step(monkeypatch):
+    protection = Protection.KIP_966_HIGH_WATERMARK_MIN_ISR
+    runs = (traced(monkeypatch, seed, protection)["replication-elr"] for seed in range(30))
+    found = next(one for one in runs if one.verdict == "violated")
+    assert found.reason.startswith("advance_high_watermark(")
+    assert "member(group, r) → leader_isr(replica, r)" in found.reason

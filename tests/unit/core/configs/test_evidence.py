@@ -1,0 +1,127 @@
+"""The reference page says "works" only for a config whose effect a test shows.
+
+Such a test is in `ELSEWHERE`, or it is a probe in this folder (`support.config_effects`). A broker config that is the default of a topic
+config counts if it reaches the log, and if a test shows what the log does with it.
+"""
+
+import ast
+import re
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+from tools import config_reference
+
+from support.whole_broker import WholeBroker
+from tautolog.core.configs import definitions
+from tautolog.core.log.config import LogConfig
+
+TESTS = Path(__file__).parents[3]
+
+OF_THE_LOG = {
+    "cleanup.policy": "unit/core/log/test_log_retention.py::test_cleanup_policy_must_contain_delete",
+    "flush.messages": "unit/core/partition/test_flushes.py::test_every_third_record_is_synced",
+    "flush.ms": "unit/core/partition/test_flushes.py::test_record_is_synced_after_flush_ms",
+    "max.compaction.lag.ms": "unit/core/log/test_log_compaction.py::test_start_after_the_maximum_lag",
+    "max.message.bytes": "unit/core/api/test_produce.py::test_batch_larger_than_max_message_bytes_is_refused",
+    "message.timestamp.type": "unit/core/api/test_produce.py::test_broker_sets_log_append_time",
+    "min.compaction.lag.ms": "unit/core/log/test_log_compaction.py::test_records_younger_than_the_minimum_lag",
+    "compression.type": "unit/core/api/test_produce.py::test_topic_decides_about_the_compression",
+    "retention.bytes": "unit/core/log/test_log_retention.py::test_keeps_at_least_the_limit",
+    "retention.ms": "unit/core/partition/test_replicas.py::test_retention_deletes_old_segments",
+    "segment.index.bytes": "unit/core/log/test_log_appends.py::test_if_the_index_is_full",
+    "segment.jitter.ms": "unit/core/log/test_log_limits.py::test_jitter_rolls_segments_earlier",
+    "segment.ms": "unit/core/log/test_log_appends.py::test_by_the_timestamps_of_the_records",
+}
+ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
+    "allow.everyone.if.no.acl.found": "unit/core/api/test_permissions.py::test_everyone_may_use_only_resources_without_any_acl",
+    "authorizer.class.name": "interop/net/test_permissions_and_quotas.py::test_produce_names_the_missing_permission",
+    "auto.create.topics.enable": "unit/core/api/test_metadata.py::test_auto_creation_can_be_disabled",
+    "broker.rack": "unit/core/api/test_metadata.py::test_metadata_contains_the_rack",
+    "connections.max.idle.ms": "interop/net/security/test_listener_configs.py::test_idle_connection_is_closed",
+    "controller.quorum.voters": "interop/net/test_separate_roles.py::test_brokers_outside_the_quorum_serve_clients",
+    "delete.topic.enable": "unit/core/api/test_topics_admin.py::test_deletion_can_be_disabled",
+    "errors.deadletterqueue.auto.create.topics.enable": "unit/core/share/test_share_dead_letters.py::test_broker_creates_the_topic_if_it_may",
+    "fetch.max.bytes": "unit/core/api/test_fetch.py::test_broker_config_limits_the_size_of_a_fetch",
+    "group.consumer.max.size": "unit/core/groups/test_consumer_groups.py::test_full_group_refuses_members",
+    "group.consumer.migration.policy": "unit/core/groups/test_consumer_groups.py::test_migration_policy_can_forbid_the_change",
+    "group.max.size": "unit/core/groups/test_group_requests.py::test_loaded_group_above_its_size_limit_rebalances",
+    "group.share.max.size": "unit/core/groups/test_share_groups.py::test_full_group_refuses_members",
+    "log.cleaner.backoff.ms": "unit/core/partition/test_replicas.py::test_compaction_removes_old_values",
+    "log.cleaner.enable": "unit/core/partition/test_replicas.py::test_disabled_cleaner_compacts_nothing",
+    "log.dirs": "unit/core/api/test_partition_admin.py::test_directory_has_its_configured_name",
+    "max.connection.creation.rate": "unit/net/test_client_limits.py::test_refused_connections_do_not_count_for_a_rate",
+    **dict.fromkeys(
+        ("max.connections", "max.connections.per.ip", "max.connections.per.ip.overrides"),
+        "unit/net/test_client_limits.py::test_limits_by_address_and_listener_and_of_the_broker",
+    ),
+    "max.incremental.fetch.session.cache.slots": "unit/core/partition/test_fetch_sessions.py::test_cache_without_slots_opens_no_session",
+    "max.request.partition.size.limit": "unit/core/api/test_metadata.py::test_broker_config_limits_described_partitions",
+    "metadata.log.max.record.bytes.between.snapshots": "unit/core/controller/test_metadata_log.py::test_snapshot_is_written_when_the_log_is_larger_than_its_config",
+    "num.partitions": "unit/core/api/test_metadata.py::test_auto_creation_uses_defaults_and_skips_the_metadata_topic",
+    **dict.fromkeys(
+        ("offsets.retention.minutes", "offsets.retention.check.interval.ms"),
+        "unit/core/groups/test_groups_on_disk.py::test_offsets_expire_by_the_wall_clock",
+    ),
+    "process.roles": "interop/net/test_separate_roles.py::test_brokers_outside_the_quorum_serve_clients",
+    "replica.lag.time.max.ms": "unit/core/partition/test_followers_in_a_cluster.py::test_paused_follower_leaves_the_isr",
+    "replica.selector.class": "unit/core/partition/test_requests_to_followers.py::test_leader_returns_the_replica_in_the_rack",
+    **dict.fromkeys(
+        (
+            "listeners",
+            "advertised.listeners",
+            "allow.anonymous.listeners",
+            "connections.max.reauth.ms",
+            "connection.failed.authentication.delay.ms",
+            "sasl.server.max.receive.size",
+            "socket.request.max.bytes",
+        ),
+        "interop/net/security/test_listener_configs.py::test_limits_of_frames_and_logins",
+    ),
+    "ssl.keystore.location": "interop/net/security/test_connections.py::test_certificate_is_renewed_without_a_restart",
+    **dict.fromkeys(
+        ("transactional.id.expiration.ms", "transaction.remove.expired.transaction.cleanup.interval.ms"),
+        "unit/core/transactions/test_coordinator.py::test_unused_transactional_ids_expire",
+    ),
+}
+SYNONYMS = [(name, synonym) for name in OF_THE_LOG for synonym in definitions.topic()[name].synonyms]
+
+
+@pytest.mark.parametrize("test", sorted(set(ELSEWHERE.values())))
+def test_named_test_exists_and_mentions_its_configs(test):
+    path, _, function = test.partition("::")
+    tree = ast.parse((TESTS / path).read_text(encoding="utf-8"))
+    source = "".join(ast.unparse(node) for node in ast.walk(tree) if getattr(node, "name", None) == function)
+    for name in (name.removeprefix("topic:") for name, named in ELSEWHERE.items() if named == test):
+        assert re.search(rf"(?<!\w){name.replace('.', '[._]')}(?![\w.])", source), name
+
+
+@pytest.mark.parametrize(("name", "synonym"), SYNONYMS)
+def test_topic_config_and_its_default_reach_the_log(name, synonym):
+    words = {"cleanup.policy": "compact", "compression.type": "gzip", "message.timestamp.type": "LogAppendTime"}
+    text = words.get(name, "7200000")
+    short = {"minutes": "120", "hours": "2"}.get(synonym.rpartition(".")[2], text)
+    expected = int(text) if text.isdigit() else (text,) if name == "cleanup.policy" else text
+    field = name.replace(".", "_")
+    assert getattr(LogConfig(), field) != expected
+    for settings, own in (({}, {name: text}), ({synonym: short}, {})):
+        world = WholeBroker(**settings)
+        world.controller.create_topic("t", 1, own)
+        assert getattr(world.broker.replicas.get("t", 0).log.config, field) == expected
+
+
+def test_page_says_works_only_where_a_test_shows_it():
+    modules = [
+        import_module(f"unit.core.configs.{path.stem}") for path in Path(__file__).parent.glob("test_effects_*.py")
+    ]
+    tests = [test for module in modules for name, test in vars(module).items() if name.startswith("test_")]
+    shown = {*ELSEWHERE, *(synonym for _, synonym in SYNONYMS), *(name for test in tests for name in test.shown)}
+    tables = {"": definitions.broker(), "topic:": definitions.topic(), "group:": definitions.group()}
+    working = {
+        prefix + name
+        for prefix, table in tables.items()
+        for name, definition in table.items()
+        if definition.effect is definitions.Effect.WORKS
+    }
+    assert shown <= working
+    assert working - shown == config_reference.UNTESTED, sorted(working - shown)

@@ -1,0 +1,401 @@
+"""Consumer groups with the protocol of KIP-848: rebalances, timeouts, failed writes and restarts of the coordinator."""
+
+from __future__ import annotations
+
+import pytest
+
+from support.consumer_members import ConsumerMember, described, settle
+from support.group_transcript import subscription
+from support.group_world import GroupWorld
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.errors import ErrorCode
+from tautolog.core.groups.consumer import patterns
+from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from tautolog.core.messages.delete_groups import DeleteGroupsRequest
+from tautolog.core.messages.heartbeat import HeartbeatRequest
+from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.core.protections import Protection
+
+AT_ONCE = {"group.consumer.assignment.interval.ms": "0"}
+
+
+def world_of(partitions=4, settings=(), without=()):
+    return GroupWorld(AT_ONCE | dict(settings), topics=(("t", partitions), ("u", 1)), without=without).ready()
+
+
+def pass_time(world, milliseconds, *members, step=5000):
+    """Let time pass, while these members send their heartbeats."""
+    for _ in range(0, milliseconds, step):
+        for _ in world.wait(step):
+            pass
+        for member in members:
+            member.beat()
+
+
+def test_partition_moves_only_after_its_owner_has_revoked_it():
+    world = world_of()
+    first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "t")
+    first.beat()
+    assert first.indexes() == [0, 1, 2, 3]
+    second.beat()
+    assert second.indexes() == []
+    assert described(world).group_state == "Reconciling"
+    first.request(first.epoch)  # this heartbeat asks it to revoke two partitions; the member does not do it yet
+    second.beat()
+    assert second.indexes() == []
+    first.owned = {place for place in first.owned if place[1] < 2}
+    first.beat()
+    second.beat()
+    assert (first.indexes(), second.indexes()) == ([0, 1], [2, 3])
+    assert described(world).group_state == "Stable"
+
+
+def test_unmoved_partitions_are_never_revoked():
+    world = world_of(partitions=6)
+    members = [ConsumerMember(world, name, "t") for name in "abc"]
+    kept = {}
+    for count in (1, 2, 3):
+        settle(*members[:count])
+        for member in members[:count]:
+            kept.setdefault(member, set(member.owned))
+            assert member.owned <= kept[member], "a member loses partitions, but gets no others"
+            kept[member] = set(member.owned)
+    assert [len(member.owned) for member in members] == [2, 2, 2]
+
+
+def test_many_joins_need_few_assignments():
+    world = GroupWorld(topics=(("t", 4),)).ready()  # with the default interval of one second
+    members = [ConsumerMember(world, name, "t") for name in "abcd"]
+    settle(*members)
+    assert [len(member.owned) for member in members] == [4, 0, 0, 0]
+    assert (described(world).group_state, described(world).assignment_epoch) == ("Assigning", 2)
+    pass_time(world, 1000, step=1000)
+    settle(*members)
+    assert [len(member.owned) for member in members] == [1, 1, 1, 1]
+    assert described(world).assignment_epoch == described(world).group_epoch
+
+
+def test_silent_member_loses_its_partitions():
+    world = world_of()
+    first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "t")
+    settle(first, second)
+    pass_time(world, 40_000, first)
+    assert first.indexes() == [0, 1]
+    pass_time(world, 10_000, first)
+    assert first.indexes() == [0, 1, 2, 3]
+    assert second.beat().error_code == ErrorCode.UNKNOWN_MEMBER_ID
+
+
+def test_member_that_does_not_revoke_is_removed():
+    world = world_of()
+    first = ConsumerMember(world, "a", "t", rebalance_timeout_ms=10_000)
+    second = ConsumerMember(world, "b", "t")
+    first.beat()
+    second.beat()
+    for _ in range(2):
+        assert first.request(first.epoch).error_code == 0  # it is alive, but still works on its partitions
+        pass_time(world, 5000, second)
+    assert first.request(first.epoch).error_code == ErrorCode.UNKNOWN_MEMBER_ID
+    assert second.indexes() == [0, 1, 2, 3]
+
+
+def test_group_survives_a_restart_of_its_coordinator():
+    world = world_of()
+    first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "t", instance_id="two")
+    first.beat()
+    second.beat()
+    first.beat()  # the answer asks it to revoke two partitions, and it has not confirmed this yet
+    assert first.commit(7, 0) == 0
+    before = described(world)
+    world.restart()
+    assert described(world) == before
+    second.beat()
+    assert second.indexes() == [], "the new coordinator knows that the first member has not revoked"
+    settle(first, second)
+    assert (first.indexes(), second.indexes()) == ([0, 1], [2, 3])
+    world.restart()
+    pass_time(world, 50_000)
+    assert described(world).members == [], "sessions expire after a restart, too"
+
+
+@pytest.mark.parametrize("again", [False, True])
+def test_failed_write_changes_nothing(again):
+    world = world_of()
+    first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "t")
+    if again:
+        settle(first)
+    before = described(world)
+    world.disk_full = True
+    assert second.beat().error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert described(world) == before
+    world.disk_full = False
+    settle(first, second)
+    assert (first.indexes(), second.indexes()) == ([0, 1], [2, 3])
+
+
+def test_new_partitions_are_assigned():
+    world = world_of()
+    member = ConsumerMember(world, "a", "t", "later")
+    settle(member)
+    world.controller.make("later", 3)
+    settle(member)
+    assert len(member.owned) == 7
+    world.controller.drop("t")
+    settle(member)
+    assert len(member.owned) == 3
+
+
+def test_full_group_refuses_members():
+    world = world_of(settings={"group.consumer.max.size": "1"})
+    ConsumerMember(world, "a", "t", instance_id="one").beat()
+    assert ConsumerMember(world, "b", "t").beat().error_code == ErrorCode.GROUP_MAX_SIZE_REACHED
+    ConsumerMember(world, "a", "t", instance_id="one").request(-2)
+    back = ConsumerMember(world, "c", "t", instance_id="one")
+    assert (back.beat().error_code, back.indexes()) == (0, [0, 1, 2, 3])
+
+
+def test_deleted_group_leaves_no_records():
+    world = world_of()
+    member = ConsumerMember(world, "a", subscribed_topic_regex="t|u", subscribed_topic_names=None)
+    settle(member)
+    assert len(member.owned) == 5
+    assert member.commit(7, 0) == 0
+    member.request(-1)
+    assert world.ask("delete_groups", 2, DeleteGroupsRequest(["g"])).results[0].error_code == 0
+    latest = {record.key: record.value for record in world.records()}
+    assert {int.from_bytes(key[:2], "big") for key in latest} == {1, 3, 5, 6, 7, 8, 16}
+    assert set(latest.values()) == {None}
+
+
+def test_empty_classic_group_becomes_a_consumer_group_and_keeps_its_offsets():
+    world = world_of()
+    assert ConsumerMember(world, "", "t").commit(5, 0, epoch=-1) == 0
+    member = ConsumerMember(world, "a", "t")
+    settle(member)
+    assert member.indexes() == [0, 1, 2, 3]
+    assert world.groups.offsets.fetch("g", "t", bytes(16), 0).offset == 5
+    world.restart()
+    assert described(world).group_state == "Stable"
+    assert world.groups.offsets.fetch("g", "t", bytes(16), 0).offset == 5
+
+
+def test_regular_expressions_follow_the_topics():
+    world = world_of()
+    member = ConsumerMember(world, "a", subscribed_topic_regex="t.*", subscribed_topic_names=None)
+    settle(member)
+    assert len(member.owned) == 4
+    world.controller.make("two", 2)
+    world.controller.make("not-this", 2)
+    settle(member)
+    assert len(member.owned) == 6
+    assert ConsumerMember(world, "b", subscribed_topic_regex="(").beat().error_code == 128
+
+
+def test_new_regular_expression_gets_a_topic_that_another_member_reads():
+    world = world_of()
+    first = ConsumerMember(world, "a", "t")
+    settle(first)
+    second = ConsumerMember(world, "b", subscribed_topic_regex="t.*", subscribed_topic_names=None)
+    settle(first, second)
+    assert (len(first.owned), len(second.owned)) == (2, 2)
+
+
+def test_new_regular_expression_gets_its_topics_after_a_restart():
+    world = world_of()
+    member = ConsumerMember(world, "a", subscribed_topic_regex="t.*", subscribed_topic_names=None)
+    assert member.beat().assignment.topic_partitions == []
+    world.restart()
+    settle(member)
+    assert member.indexes() == [0, 1, 2, 3]
+
+
+def test_hostile_regular_expression_does_not_stop_the_broker():
+    world = world_of()
+    world.controller.make("a" * 200 + "!", 1)
+    member = ConsumerMember(world, "a", subscribed_topic_regex="(a*)*(a*)*(a*)*b", subscribed_topic_names=None)
+    member.beat()
+    assert member.beat().error_code == 0  # Python's `re` would need longer than the age of the universe
+    assert member.owned == set()
+
+
+# -- each protection, and the bug without it
+
+
+def moved_early(without):
+    """Whether two members own one partition."""
+    world = world_of(without=without)
+    first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "t")
+    first.beat()
+    second.beat()
+    return bool(first.owned & second.owned)
+
+
+def given_back(without):
+    """The coordinator takes a partition away and gives it back. Return whether another member gets it then, too."""
+    world = world_of(without=without)
+    first, second, third = (ConsumerMember(world, name, "t") for name in "abc")
+    first.beat()
+    second.beat()
+    first.beat()  # it revokes two partitions
+    second.request(-1)
+    first.beat()  # it has revoked them, and gets them back
+    assert first.indexes() == [0, 1, 2, 3]
+    third.beat()
+    return bool(first.owned & third.owned)
+
+
+def late_commit(without):
+    """A member commits an offset of a partition that it has lost, with its current epoch. Return whether this is accepted."""
+    world = world_of(without=without)
+    first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "t")
+    settle(first, second)
+    return first.commit(1, 3) == 0
+
+
+def old_commit(without):
+    """The same with an old epoch."""
+    world = world_of(without=without)
+    first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "t")
+    first.beat()
+    old = first.epoch
+    settle(first, second)
+    return first.commit(1, 3, epoch=old) == 0
+
+
+@pytest.mark.parametrize(
+    ("protection", "bug"),
+    [
+        (Protection.KIP_848_WITHHOLD_UNRELEASED, moved_early),
+        (Protection.KAFKA_16147_PARTITION_EPOCH, given_back),
+        (Protection.KIP_1251_ASSIGNMENT_EPOCH, late_commit),
+        (Protection.MEMBER_EPOCH_FENCE, old_commit),
+    ],
+)
+def test_protection_prevents_its_bug(protection, bug):
+    assert not bug(())
+    assert bug([protection])
+
+
+def test_owner_may_commit_with_the_epoch_in_which_it_got_the_partition():
+    world = world_of()
+    first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "t")
+    first.beat()
+    old = first.epoch
+    settle(first, second)
+    assert first.epoch > old
+    assert first.commit(1, 0, epoch=old) == 0
+    assert second.commit(1, 2, epoch=old) == ErrorCode.STALE_MEMBER_EPOCH
+
+
+def test_broker_chooses_the_member_id_in_version_0():
+    world = world_of()
+    body = ConsumerGroupHeartbeatRequest(
+        "g", "", 0, rebalance_timeout_ms=1000, subscribed_topic_names=["t"], topic_partitions=[]
+    )
+    answer = world.ask("consumer_group_heartbeat", 0, body)
+    assert answer.member_id == "AAAAAAAAAAAAAAAAAAAABA"
+
+
+def join_classic(world, kind="consumer", **fields):
+    protocols = [JoinGroupRequestProtocol("range", subscription("t"))]
+    return world.ask("join_group", 3, JoinGroupRequest("g", 10_000, 10_000, "", None, kind, protocols), **fields)
+
+
+def test_protocol_of_an_empty_group_can_change():
+    world = world_of()
+    member = ConsumerMember(world, "a", "t")
+    settle(member)
+    assert member.commit(5, 0) == 0
+    assert join_classic(world, "connect").error_code == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+    member.request(-1)
+    join_classic(world, "connect")
+    assert world.groups.groups["g"].type == "classic"
+    assert world.groups.offsets.fetch("g", "t", bytes(16), 0).offset == 5
+    assert member.beat().error_code == ErrorCode.GROUP_ID_NOT_FOUND
+    world.restart()
+    assert world.groups.groups["g"].type == "classic"
+
+
+def test_group_with_members_of_both_protocols_survives_a_restart():
+    world = world_of()
+    member = ConsumerMember(world, "a", "t")
+    settle(member)
+    old = join_classic(world)
+    assert old.generation_id == 3
+    member.beat()
+    member.beat()
+    before = described(world)
+    assert [one.member_type for one in before.members] == [1, 0]
+    world.restart()
+    assert described(world) == before
+    assert (
+        world.ask("heartbeat", 4, HeartbeatRequest("g", 3, old.member_id)).error_code == ErrorCode.REBALANCE_IN_PROGRESS
+    )
+    member.request(-1)
+    assert world.groups.groups["g"].type == "classic"
+    world.restart()
+    assert list(world.groups.groups["g"].members) == [old.member_id]
+
+
+def test_silent_classic_member_of_a_consumer_group_is_removed():
+    world = world_of()
+    member = ConsumerMember(world, "a", "t")
+    settle(member)
+    join_classic(world)
+    settle(member)
+    assert member.indexes() == [0, 1]
+    pass_time(world, 15_000, member)
+    assert member.indexes() == [0, 1, 2, 3]
+
+
+def test_migration_policy_can_forbid_the_change():
+    world = world_of(settings={"group.consumer.migration.policy": "disabled", "group.initial.rebalance.delay.ms": "0"})
+    join_classic(world)
+    pass_time(world, 1000, step=1000)
+    assert ConsumerMember(world, "a", "t").beat().error_code == ErrorCode.GROUP_ID_NOT_FOUND
+
+
+def test_broker_without_re2_keeps_the_topics_of_a_regular_expression(monkeypatch):
+    world = world_of()
+    member = ConsumerMember(world, "a", subscribed_topic_names=None, subscribed_topic_regex="t.*")
+    settle(member)
+    monkeypatch.setattr(patterns, "AVAILABLE", False)
+    monkeypatch.setattr(patterns, "matching", None)
+    world.restart()
+    settle(member)
+    assert member.indexes() == [0, 1, 2, 3]
+
+
+def test_group_of_a_broker_with_other_settings_is_kept():
+    """The group's records name an assignor and a regular expression that this broker does not accept."""
+    world = world_of()
+    member = ConsumerMember(world, "a", "t", subscribed_topic_regex="t.*", server_assignor="range")
+    settle(member)
+    [saved] = world.groups.groups["g"].members.values()
+    assert (saved.assignor, described(world).members[0].subscribed_topic_regex) == ("range", "t.*")
+    world.config = BrokerConfig({**world.settings, "group.consumer.assignors": "uniform"})
+    world.restart()
+    settle(member)
+    assert member.indexes() == [0, 1, 2, 3]
+    assert described(world).assignor_name == "uniform"
+    assert patterns.matching("(", ["t"]) == ()
+
+
+def test_member_that_does_not_revoke_is_removed_when_the_log_can_be_written_again():
+    world = world_of()
+    first, second = ConsumerMember(world, "a", "t", rebalance_timeout_ms=10_000), ConsumerMember(world, "b", "t")
+    settle(first, second, rounds=1)
+    for step in range(20):
+        first.request(first.epoch)
+        world.disk_full = step == 1
+        pass_time(world, 5000, second)
+    assert second.indexes() == [0, 1, 2, 3]
+
+
+def test_deleted_group_leaves_nothing_in_memory():
+    world = world_of()
+    member = ConsumerMember(world, "a", "t")
+    member.beat()
+    member.request(-1)
+    world.ask("delete_groups", 2, DeleteGroupsRequest(["g"]))
+    assert not world.groups.heartbeats._checked
