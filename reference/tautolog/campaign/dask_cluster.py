@@ -8,6 +8,7 @@ from importlib import import_module
 from typing import Any, Final
 
 from tautolog import __version__
+from tautolog.extras import how_to_install
 
 CONNECT_SECONDS: Final = 30
 
@@ -22,7 +23,7 @@ def dask_workers(address: str) -> Iterator[Callable[..., Iterator[Any]]]:
     try:
         distributed: Any = import_module("distributed")
     except ImportError as error:
-        raise ClusterError("it needs Dask; install it with: pip install 'tautolog[dask]'") from error
+        raise ClusterError(f"it needs Dask: {how_to_install('dask')}") from error
     try:
         client = distributed.Client(f"tcp://{address}", timeout=CONNECT_SECONDS, set_as_default=False)
     except (OSError, ValueError) as error:

@@ -15,6 +15,7 @@ from click.core import ParameterSource
 from tautolog.cli import printing
 from tautolog.cli.errors import BUG, Usage
 from tautolog.client import library as client_library
+from tautolog.extras import how_to_install
 
 if TYPE_CHECKING:
     from tautolog.experiments.experiment import Experiment, Row, Settings
@@ -73,7 +74,7 @@ def experiment(*, name: str, chosen: tuple[str, ...], seed: int, tcp: bool, html
         try:
             from tautolog.experiments.catalog import WITH_PROCESSES
         except ModuleNotFoundError as error:
-            raise Usage(f"--tcp needs {error.name}: run pip install 'tautolog[worker]'") from None
+            raise Usage(f"--tcp needs {error.name}: {how_to_install('worker')}") from None
         found = WITH_PROCESSES[name]
     simulated = found.measure_all is None
     if not simulated and click.get_current_context().get_parameter_source("seed") is not ParameterSource.DEFAULT:

@@ -16,6 +16,7 @@ from tautolog.cli import printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.models import events, load_model
 from tautolog.cli.printing import show, show_json
+from tautolog.extras import how_to_install
 
 if TYPE_CHECKING:
     from tautolog_modelcheck.prove.obligations import Proof, Result
@@ -65,7 +66,7 @@ def prove(
     try:
         from tautolog_modelcheck.prove import obligations
     except ImportError as error:
-        raise Usage("proofs need z3: pip install 'tautolog[prove]'") from error
+        raise Usage(f"proofs need z3: {how_to_install('prove')}") from error
     if smtlib is not None and bounded is not None:
         raise Usage("--smtlib writes the obligations of a proof by induction; it cannot be used with --bounded")
     if bounded is not None:

@@ -29,6 +29,7 @@ from tautolog.client import tunnel
 from tautolog.client.connection import Connection
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.security.scram import LoginError
+from tautolog.extras import how_to_install
 from tautolog.net.security import tls
 from tautolog.net.security.settings import SettingsError
 
@@ -211,7 +212,7 @@ class Cluster:
         except KafkaTimeoutError as error:
             raise Failed(f"{self} did not answer in time: {error.args[0] if error.args else error}") from None
         except UnsupportedCodecError as error:
-            raise Failed(f"{error.args[0] if error.args else error}: run pip install 'tautolog[codecs]'") from None
+            raise Failed(f"{error.args[0] if error.args else error}: {how_to_install('codecs')}") from None
         except KafkaError as error:
             raise Failed(f"{self} cannot be used: {error}") from None
 

@@ -21,6 +21,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, Final, NoReturn
 
+from tautolog.extras import how_to_install
 from tautolog.sim.loop import SimLoop
 from tautolog.sim.pinning import replace_everywhere, running_loop
 from tautolog.sim.world import World
@@ -59,7 +60,7 @@ def missing_extra(error: BaseException | None) -> MissingExtra | None:
     while isinstance(error, ImportError):
         library = (error.name or "").partition(".")[0]
         if library in _EXTRAS and find_spec(library) is None:
-            advice = f"run pip install 'tautolog[{_EXTRAS[library]}]'"
+            advice = how_to_install(_EXTRAS[library])
             return MissingExtra(f"This test needs {library}, which is not installed: {advice}.")
         error = error.__context__
     return None

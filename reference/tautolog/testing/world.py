@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import REPLICATION_FACTORS, BrokerConfig
 from tautolog.core.records.record import batch_records
+from tautolog.extras import how_to_install
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.cluster import PORT, add_brokers, all_ready
 from tautolog.sim.machine import State
@@ -173,7 +174,7 @@ class SimulatedWorld:
         try:
             from tautolog.testing.redis import Redis  # noqa: PLC0415  # it needs fakeredis
         except ImportError as error:  # also if its version is too old
-            advice = "run pip install 'tautolog[testing]'"
+            advice = how_to_install("testing")
             raise MissingExtra(f"world.redis() needs fakeredis with Lua ({error}): {advice}.") from None
 
         server = Redis(self._world, "redis", keeps_data=keeps_data)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tautolog.experiments.systems.system import System, free_port
+from tautolog.extras import how_to_install
 
 if TYPE_CHECKING:
     from tautolog.experiments.systems.amqp import AmqpClient
@@ -38,7 +39,7 @@ class RabbitMQ(System):
     def missing(cls) -> str | None:
         """Return the reason why it cannot run, with an instruction, or None."""
         return super().missing() or (
-            None if find_spec("pamqp") else "the package pamqp is not installed: pip install 'tautolog[rabbitmq]'"
+            None if find_spec("pamqp") else f"the package pamqp is not installed: {how_to_install('rabbitmq')}"
         )
 
     @classmethod

@@ -19,6 +19,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Source, base_name
 from tautolog.core.node import CONTROLLERS
 from tautolog.core.security import scram
+from tautolog.extras import how_to_install
 from tautolog.net.node import Say
 from tautolog.net.security import renewal, tls
 from tautolog.net.security.client import MECHANISMS, ClientSecurity
@@ -284,7 +285,7 @@ class Policy:
 
             from tautolog.net.security.tokens import Tokens  # noqa: PLC0415  # optional
         except ImportError:
-            raise SettingsError("OAUTHBEARER needs PyJWT: run pip install 'tautolog[oauth]'") from None
+            raise SettingsError(f"OAUTHBEARER needs PyJWT: {how_to_install('oauth')}") from None
         return Tokens(self.settings(OAUTHBEARER), self._security.say)
 
     def _client(self, views: Views) -> ClientSecurity:
