@@ -14,6 +14,7 @@ import attrs
 from tautolog.campaign.recorder import Recorder
 from tautolog.core.node import Reply
 from tautolog.core.ports import Instant
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.batches import Delivery
@@ -21,7 +22,6 @@ from tautolog.sim.clients.consumer import Assigned, Committed, Committing, Consu
 from tautolog.sim.clients.fetching import Consumed
 from tautolog.sim.clients.link import Address, ClientNode, Lost
 from tautolog.sim.clients.producer import Producer
-from tautolog.sim.clients.protocol import TopicPartition
 
 LARGE_FETCH: Final = 1_048_576
 """The fetch size of consumers after the workload has ended, so that slow consumers catch up quickly."""
@@ -159,11 +159,11 @@ class SendingApplication(Application):
         shared, stream = self.shared, self.stream
         if shared.quiet:
             return
-        places = shared.partitions()
-        first = stream.pick(places)
+        partitions = shared.partitions()
+        first = stream.pick(partitions)
         chosen = []
         for _ in range(stream.between(1, self.habits.most_sends)):
-            topic, partition = first if stream.happens(700_000) else stream.pick(places)
+            topic, partition = first if stream.happens(700_000) else stream.pick(partitions)
             chosen.append((topic, partition, shared.recorder.new_value()))
         sending = _Sending(process, [(key_of(topic, partition), value) for topic, partition, value in chosen])
         shared.recorder.invoke(process, "send", [["send", key, value] for key, value in sending.sends])
@@ -235,17 +235,17 @@ class ReadingApplication(Application):
         self._poll_later()
 
     def _some(self) -> list[TopicPartition]:
-        places = self.shared.partitions()
-        return self.stream.some(places, 600_000) or [self.stream.pick(places)]
+        partitions = self.shared.partitions()
+        return self.stream.some(partitions, 600_000) or [self.stream.pick(partitions)]
 
     def assign(self, partitions: Sequence[TopicPartition]) -> None:
         """Read these from their beginning."""
         now = self.client.now
         self.client.assign(now, [])
         self.client.assign(now, partitions)
-        for place in partitions:
-            self.client.seek(now, place, 0)
-        keys = [key_of(*place) for place in partitions]
+        for partition in partitions:
+            self.client.seek(now, partition, 0)
+        keys = [key_of(*partition) for partition in partitions]
         self.shared.recorder.whole(self.process, "ok", "assign", keys, **{"seek-to-beginning?": True})
 
     def _poll_later(self) -> None:
@@ -306,9 +306,9 @@ class FinalReader(ReadingApplication):
         partitions = self.shared.partitions()
         now = self.client.now
         self.client.assign(now, partitions)
-        for place in partitions:
-            self.client.seek(now, place, 0)
-        keys = [key_of(*place) for place in partitions]
+        for partition in partitions:
+            self.client.seek(now, partition, 0)
+        keys = [key_of(*partition) for partition in partitions]
         self.shared.recorder.whole(self.process, "ok", "assign", keys, **{"seek-to-beginning?": True})
         self._poll_later()
 
@@ -324,8 +324,10 @@ class FinalReader(ReadingApplication):
             self._ended_ms = now_ms
         elif now_ms - self._ended_ms >= SETTLED_MS:
             self.done = True
-            self.shared.ends = {place: position.next_offset for place, position in self.client.positions.items()}
-            ends = {key_of(*place): end for place, end in self.shared.ends.items()}
+            self.shared.ends = {
+                partition: position.next_offset for partition, position in self.client.positions.items()
+            }
+            ends = {key_of(*partition): end for partition, end in self.shared.ends.items()}
             self.shared.recorder.note("cluster", "final-read", {"process": self.process, "ends": ends})
 
             process = self.shared.recorder.new_process(self.owner) if self._copied else -1
@@ -376,7 +378,9 @@ class MemberApplication(ReadingApplication):
     def _to_commit(self, records: list[Consumed]) -> dict[TopicPartition, int] | None:
         """Choose the offsets to commit after this poll. None means the positions after the polled records."""
         if self.habits.commit_first:
-            return {place: at.fetch_offset for place, at in self.client.positions.items() if at.fetch_offset > 0}
+            return {
+                partition: at.fetch_offset for partition, at in self.client.positions.items() if at.fetch_offset > 0
+            }
         if self.habits.commits not in {"sync", "async"}:
             return {}
         if records and self.stream.happens(self.habits.commit_ppm):
@@ -386,9 +390,9 @@ class MemberApplication(ReadingApplication):
     def _uncommitted(self) -> dict[TopicPartition, int]:
         """The positions that are not committed yet. They are committed at the end of the run."""
         return {
-            place: position.next_offset
-            for place, position in self.client.positions.items()
-            if position.next_offset >= 0 and self.shared.committed.get((self.group, place)) != position.next_offset
+            partition: position.next_offset
+            for partition, position in self.client.positions.items()
+            if position.next_offset >= 0 and self.shared.committed.get((self.group, partition)) != position.next_offset
         }
 
     def _commit(self, offsets: dict[TopicPartition, int] | None) -> None:
@@ -407,17 +411,17 @@ class MemberApplication(ReadingApplication):
             return
         process = self.process if event.ticket == self._awaited else self.shared.recorder.new_process(self.owner)
         self._commits[event.ticket] = process
-        value = {key_of(*place): offset for place, offset in event.offsets.items()}
+        value = {key_of(*partition): offset for partition, offset in event.offsets.items()}
         extra = self._group_of(event)
         self.shared.recorder.invoke(process, "commit", value, **extra)
 
     def _committed(self, event: Committed) -> None:
         if event.outcome == "ok":
-            for place, offset in event.offsets.items():
-                self.shared.committed[self.group, place] = offset
+            for partition, offset in event.offsets.items():
+                self.shared.committed[self.group, partition] = offset
         process = self._commits.pop(event.ticket, None)
         if process is not None:
-            value = {key_of(*place): offset for place, offset in event.offsets.items()}
+            value = {key_of(*partition): offset for partition, offset in event.offsets.items()}
             extra = self._group_of(event)
             self.shared.recorder.complete(process, event.outcome, "commit", value, **extra)
             if event.outcome == "ok" and event.unanswered:  # the first attempt is a commit with an unknown result
@@ -429,7 +433,7 @@ class MemberApplication(ReadingApplication):
             if event.outcome == "info":
                 # as in Jepsen: after an unknown result another process number continues
                 self.process = self.shared.recorder.new_process(self.owner)
-                held = [key_of(*place) for place in self.client.positions]
+                held = [key_of(*partition) for partition in self.client.positions]
                 self.shared.recorder.whole(self.process, "ok", "assigned", held, group=self.group)
             self._hear_deferred()
             self._poll_later()
@@ -475,15 +479,15 @@ class MemberApplication(ReadingApplication):
         if event.offsets is None:
             self.shared.recorder.complete(process, "fail", "committed", None, group=self.group)
         else:
-            for place, offset in event.offsets.items():  # a commit without an answer may have been executed
-                self.shared.committed[self.group, place] = offset
-            value = {key_of(*place): event.offsets.get(place) for place in asked}
+            for partition, offset in event.offsets.items():  # a commit without an answer may have been executed
+                self.shared.committed[self.group, partition] = offset
+            value = {key_of(*partition): event.offsets.get(partition) for partition in asked}
             self.shared.recorder.complete(process, "ok", "committed", value, group=self.group)
 
     def _rebalanced(self, event: Assigned | Revoked) -> None:
         membership = self.client.membership
         assert membership is not None
-        held = [key_of(*place) for place in event.held]
+        held = [key_of(*partition) for partition in event.held]
         # a static member that comes back is the same member under a new id
         member = membership.joined_as or membership.member_id
         extra: dict[str, Any] = {"group": self.group, "member": member}

@@ -16,7 +16,6 @@ at each broker, and again after a change of the leader.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TypeAlias
 
 import attrs
 
@@ -29,10 +28,8 @@ from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, by_subtopology
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.partition.partition import Partition
 from tautolog.core.replay import Replay
+from tautolog.core.topic_partition import TopicIdPartition
 from tautolog.sim.disk import SimDisk
-
-Place: TypeAlias = tuple[bytes, int]
-"""A topic id and a partition."""
 
 
 class BrokenInvariant(InvariantBroken):
@@ -75,20 +72,20 @@ class Checked:
     groups: dict[int, Offsets] = attrs.field(factory=dict)
 
 
-def partition_name(broker: Broker, place: Place) -> str:
+def partition_name(broker: Broker, partition: TopicIdPartition) -> str:
     """The name of a partition in a message."""
-    topic = broker.image.by_id.get(place[0])
-    return f"{place[0].hex() if topic is None else topic.name}-{place[1]}"
+    topic = broker.image.by_id.get(partition[0])
+    return f"{partition[0].hex() if topic is None else topic.name}-{partition[1]}"
 
 
 def _exclusive(broker: Broker, group: ConsumerGroup | StreamsGroup, member_id: str) -> list[str]:
     """The names of the partitions or tasks of a member that no other member may have."""
     current = group.assignments[member_id]
-    places = [*current.assigned, *current.revoking]
+    partitions = [*current.assigned, *current.revoking]
     if isinstance(group, ConsumerGroup):
-        return [partition_name(broker, place) for place in places]
+        return [partition_name(broker, partition) for partition in partitions]
     active, standby = (
-        [f"task {name}_{index}" for name, indexes in by_subtopology(places, role) for index in indexes]
+        [f"task {name}_{index}" for name, indexes in by_subtopology(partitions, role) for index in indexes]
         for role in (ACTIVE, STANDBY)
     )
     return active + [f"{name} in {group.members[member_id].process.process_id}" for name in active + standby]
@@ -99,7 +96,7 @@ class Invariants:
 
     def __init__(self) -> None:
         self._leaders: dict[tuple[bytes, int, int], int] = {}
-        self._committed: dict[Place, Committed] = {}
+        self._committed: dict[TopicIdPartition, Committed] = {}
         self._metadata: dict[int, int] = {}
         """Offsets below which the metadata is committed, each with the epoch of the last record before it."""
         self._checked: dict[int, Checked] = {}

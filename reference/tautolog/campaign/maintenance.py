@@ -40,8 +40,8 @@ class OperatorApplication(AdminApplication):
     def __init__(self, client: Admin, shared: SharedState, stream: Stream, owner: str, brokers: int) -> None:
         super().__init__(client, shared, stream, owner)
         self._brokers = brokers
-        self._places = shared.partitions() + [(topic, 0) for topic in [*TOPICS, *TOPICS, *sorted(INTERNAL)]]
-        self._place = self._places[0]
+        self._partitions = shared.partitions() + [(topic, 0) for topic in [*TOPICS, *TOPICS, *sorted(INTERNAL)]]
+        self._partition = self._partitions[0]
 
     def _begin(self) -> None:
         for topic, configs in TOPICS.items():
@@ -53,15 +53,15 @@ class OperatorApplication(AdminApplication):
             return
         now, stream = self.client.now, self.stream
         if stream.happens(600_000):
-            self._place = stream.pick(self._places)
-        if self._place[0] in TOPICS and stream.happens(400_000):
-            self.client.delete_records(now, self._place, stream.pick([-1, stream.below(100)]))
+            self._partition = stream.pick(self._partitions)
+        if self._partition[0] in TOPICS and stream.happens(400_000):
+            self.client.delete_records(now, self._partition, stream.pick([-1, stream.below(100)]))
         elif stream.happens(150_000):
-            self.client.reassign(now, self._place, None)
+            self.client.reassign(now, self._partition, None)
         else:
             free = list(range(1, self._brokers + 1))
             count = stream.between(1, len(free))
-            self.client.reassign(now, self._place, [free.pop(stream.below(len(free))) for _ in range(count)])
+            self.client.reassign(now, self._partition, [free.pop(stream.below(len(free))) for _ in range(count)])
 
 
 class UpdatingApplication(Application):

@@ -61,12 +61,12 @@ def only_owners_commit(broker: Broker) -> None:
         if error or not isinstance(group, (ConsumerGroup, StreamsGroup)) or member_id not in group.assignments:
             return error
         current = group.assignments[member_id]
-        for place in others[-1]:
-            owned = place
+        for partition in others[-1]:
+            owned = partition
             if isinstance(group, StreamsGroup):
-                owned = task(group.configured.readers.get(place[0], ""), place[1])
+                owned = task(group.configured.readers.get(partition[0], ""), partition[1])
             if owned not in current.assigned and owned not in current.revoking:
-                name = partition_name(broker, place)
+                name = partition_name(broker, partition)
                 text = f"group {group_id} accepts a commit of {member_id} for {name}, which this member does not have"
                 raise BrokenInvariant(broker.node_id, text)
         return error

@@ -10,11 +10,11 @@ import attrs
 from tautolog.campaign.applications import Application, MemberApplication, ReadingHabits, SharedState, key_of
 from tautolog.core.node import Reply
 from tautolog.core.ports import Instant
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.fetching import Consumed
 from tautolog.sim.clients.link import Address, Lost
-from tautolog.sim.clients.protocol import TopicPartition
 from tautolog.sim.clients.transactions import TransactionalProducer
 
 COPIED: Final = "orders"
@@ -73,8 +73,8 @@ class _Transaction:
     def _value(self) -> list[Any]:
         offsets = [*self.offsets.values(), *[-1] * len(self.sends)]
         return [
-            ["send", key_of(*place), value if offset < 0 else [offset, value]]
-            for (place, value), offset in zip(self.sends, offsets, strict=False)
+            ["send", key_of(*partition), value if offset < 0 else [offset, value]]
+            for (partition, value), offset in zip(self.sends, offsets, strict=False)
         ]
 
 
@@ -107,9 +107,9 @@ class TransactionApplication(Application):
         if shared.quiet:
             return
         self.open = 1
-        places = shared.partitions()
+        partitions = shared.partitions()
         count = stream.between(1, habits.most_sends)
-        self._transaction.begin([(stream.pick(places), shared.recorder.new_value()) for _ in range(count)])
+        self._transaction.begin([(stream.pick(partitions), shared.recorder.new_value()) for _ in range(count)])
         early = stream.between(0, count)
         self._transaction.send(0, early)
         pause_ms = stream.below(habits.slow_most_ms) if stream.happens(habits.slow_ppm) else stream.below(20)
@@ -216,7 +216,7 @@ class CopyingApplication(MemberApplication):
         self.producer.end(now, commit=True)
 
     def _committed_offsets(self) -> dict[str, int]:
-        return {key_of(*place): offset for place, offset in self._offsets.items()}
+        return {key_of(*partition): offset for partition, offset in self._offsets.items()}
 
     def _look(self) -> None:
         outcome = self._transaction.look()
@@ -231,12 +231,14 @@ class CopyingApplication(MemberApplication):
         self._transaction.ended(outcome, self.owner)
         self._failures = self._failures + 1 if outcome != "ok" and self.shared.quiet else 0
         if outcome == "ok":
-            self.shared.committed.update({(self.group, place): offset for place, offset in self._offsets.items()})
+            self.shared.committed.update(
+                {(self.group, partition): offset for partition, offset in self._offsets.items()}
+            )
         else:
             self._committer = recorder.new_process(self.owner)
             self.client.rewind(self.client.now)
             self.process = recorder.new_process(self.owner)
-            held = [key_of(*place) for place in self.client.positions]
+            held = [key_of(*partition) for partition in self.client.positions]
             recorder.whole(self.process, "ok", "assigned", held, group=self.group)
         self._awaited = 0
         self._hear_deferred()

@@ -104,9 +104,11 @@ def _describe(
     }
     partitions = {TopicPartition(topic, entry["partition"]): entry for entry in found["partitions"]}
     starts, ends = positions.bounds(admin, list(partitions), committed=True)
-    for place, entry in partitions.items():
-        if ends[place] < (entry["end"] or 0):
-            printing.problem(f"partition {place.partition} is saved up to an open transaction at offset {ends[place]}")
+    for partition, entry in partitions.items():
+        if ends[partition] < (entry["end"] or 0):
+            printing.problem(
+                f"partition {partition.partition} is saved up to an open transaction at offset {ends[partition]}"
+            )
     copies = min(len(entry["replicas"]) for entry in partitions.values())  # a moving partition has more
     return Header(topic, len(partitions), copies, configs), starts, ends
 

@@ -74,11 +74,11 @@ def consume(
             from kafka import TopicPartition
 
             indexes = positions.partitions_of(admin, cluster, topic, wanted)
-            places = [TopicPartition(topic, index) for index in indexes]
-            starts, ends = positions.bounds(admin, places, committed=committed)
+            partitions = [TopicPartition(topic, index) for index in indexes]
+            starts, ends = positions.bounds(admin, partitions, committed=committed)
             begins = positions.resolve(admin, position, starts, ends)
             if group is not None and wanted:
-                begins.update(_committed(admin, group, places))
+                begins.update(_committed(admin, group, partitions))
         with ExitStack() as stack:
             link = stack.enter_context(connect(cluster, CHANGE_MS))
             last = None if follow else positions.by_index(ends)
@@ -109,9 +109,9 @@ def _stop(reason: str) -> NoReturn:
     raise Failed(f"{reason}; to continue after it, use tautolog group reset")
 
 
-def _committed(admin: KafkaAdminClient, group: str, places: list[TopicPartition]) -> dict[TopicPartition, int]:
-    found = with_retries(lambda: admin.list_group_offsets({group: places}))[group]
-    return {place: entry.offset for place, entry in found.items() if entry.offset >= 0}
+def _committed(admin: KafkaAdminClient, group: str, partitions: list[TopicPartition]) -> dict[TopicPartition, int]:
+    found = with_retries(lambda: admin.list_group_offsets({group: partitions}))[group]
+    return {partition: entry.offset for partition, entry in found.items() if entry.offset >= 0}
 
 
 class _Writer:
@@ -180,8 +180,8 @@ class _Member:
         def revoked(_listener: object, _places: Any) -> None:
             self._assigned = None
 
-        def assigned(_listener: object, places: Any) -> None:
-            self._consumer.pause(*places)
+        def assigned(_listener: object, partitions: Any) -> None:
+            self._consumer.pause(*partitions)
             self._assigned = sorted(self._consumer.assignment())
 
         # the client calls these on its own thread, where nothing may block
@@ -199,9 +199,9 @@ class _Member:
         if assigned is not self._taken:
             self._taken, self._committed = assigned, {}
             offsets.clear()
-            for place in assigned or ():
-                offset = self._consumer.committed(place)
-                offsets[place.partition] = self._begins.get(place.partition, 0) if offset is None else offset
+            for partition in assigned or ():
+                offset = self._consumer.committed(partition)
+                offsets[partition.partition] = self._begins.get(partition.partition, 0) if offset is None else offset
         return assigned is not None
 
     def commit(self, offsets: dict[int, int]) -> None:

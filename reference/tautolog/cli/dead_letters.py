@@ -78,17 +78,19 @@ class Selection:
             from kafka import TopicPartition
 
             wanted = () if self.partition is None else (self.partition,)
-            places = [
+            partitions = [
                 TopicPartition(topic, number) for number in positions.partitions_of(admin, cluster, topic, wanted)
             ]
-            starts, ends = positions.bounds(admin, places, committed=True)
+            starts, ends = positions.bounds(admin, partitions, committed=True)
         if self.offset is not None:
-            places = [place for place in places if starts[place] <= self.offset < ends[place]]
-            if not places:
+            partitions = [partition for partition in partitions if starts[partition] <= self.offset < ends[partition]]
+            if not partitions:
                 raise Failed(f"topic {topic} on {cluster} has no offset {self.offset}")
-            if len(places) > 1:
-                raise Usage(f"{len(places)} partitions of {topic} have an offset {self.offset}: give --partition, too")
-            starts, ends = {places[0]: self.offset}, {places[0]: self.offset + 1}
+            if len(partitions) > 1:
+                raise Usage(
+                    f"{len(partitions)} partitions of {topic} have an offset {self.offset}: give --partition, too"
+                )
+            starts, ends = {partitions[0]: self.offset}, {partitions[0]: self.offset + 1}
         return self._between(cluster, topic, positions.by_index(starts), positions.by_index(ends))
 
     def _between(

@@ -97,16 +97,18 @@ def reset(name: str, *, cluster: Cluster, topics: tuple[str, ...], target: str, 
     """Change the committed offsets of a group that has no members. For a share group, change its start offsets."""
     position = positions.parse(target, "--to")
     with cluster.admin() as admin, connect(cluster, CHANGE_MS) as link:
-        places = [place for text in topics for place in _places(admin, cluster, text)]
+        partitions = [partition for text in topics for partition in _partitions(admin, cluster, text)]
         found = _read_empty(link, name)
-        starts, ends = positions.bounds(admin, places)
+        starts, ends = positions.bounds(admin, partitions)
         offsets = positions.resolve(admin, position, starts, ends)
         if not dry_run and found is not None and found.type == "share":
             _set_start_offsets(link, found, offsets)
         elif not dry_run:
             _commit(admin, cluster, name, offsets)
     before = {} if found is None else found.offsets
-    rows = [(place.topic, place.partition, before.get(place), offsets[place]) for place in places]
+    rows = [
+        (partition.topic, partition.partition, before.get(partition), offsets[partition]) for partition in partitions
+    ]
     keys = ("topic", "partition", "before", "after")
     if as_json:
         changes = [dict(zip(keys, row, strict=True)) for row in rows]
@@ -165,7 +167,7 @@ def _describe(link: Link, name: str) -> dict[str, Any]:
     return found.document(partitions.offsets(link, leaders, partitions.LATEST))
 
 
-def _places(admin: KafkaAdminClient, cluster: Cluster, text: str) -> list[TopicPartition]:
+def _partitions(admin: KafkaAdminClient, cluster: Cluster, text: str) -> list[TopicPartition]:
     from kafka import TopicPartition
 
     topic, colon, partition = text.partition(":")
@@ -187,10 +189,10 @@ def _read_empty(link: Link, name: str) -> groups.Group | None:
 def _commit(admin: KafkaAdminClient, cluster: Cluster, name: str, offsets: dict[TopicPartition, int]) -> None:
     from kafka import OffsetAndMetadata
 
-    entries = {place: OffsetAndMetadata(offset, "", None) for place, offset in offsets.items()}
-    for place, error in with_retries(lambda: admin.alter_group_offsets(name, entries)).items():
+    entries = {partition: OffsetAndMetadata(offset, "", None) for partition, offset in offsets.items()}
+    for partition, error in with_retries(lambda: admin.alter_group_offsets(name, entries)).items():
         if error.errno:
-            raise Failed(cluster.refusal(f"offset of {place.topic}:{place.partition}", error.errno, None))
+            raise Failed(cluster.refusal(f"offset of {partition.topic}:{partition.partition}", error.errno, None))
 
 
 def _set_start_offsets(link: Link, found: groups.Group, offsets: dict[TopicPartition, int]) -> None:

@@ -177,8 +177,8 @@ def _connect(cluster: Cluster, workload: Workload, recorder: HistoryFile, stack:
         stack.enter_context(cluster.consumer(client_id=f"consumer-{n + 1}", group_id=workload.topic, **CONSUMING))
         for n in range(workload.consumers)
     ]
-    places = [TopicPartition(workload.topic, index) for index in range(workload.partitions)]
-    return Load(recorder, places, producers, consumers, workload.rate)
+    partitions = [TopicPartition(workload.topic, index) for index in range(workload.partitions)]
+    return Load(recorder, partitions, producers, consumers, workload.rate)
 
 
 @contextmanager

@@ -128,7 +128,7 @@ def describe_topic(admin: KafkaAdminClient, cluster: Cluster, name: str) -> dict
     eligible = _eligible(admin, name)
     partitions = []
     for partition in sorted(found["partitions"], key=lambda p: int(p["partition_index"])):
-        place = TopicPartition(name, partition["partition_index"])
+        topic_partition = TopicPartition(name, partition["partition_index"])
         partitions.append(
             {
                 "partition": partition["partition_index"],
@@ -137,8 +137,8 @@ def describe_topic(admin: KafkaAdminClient, cluster: Cluster, name: str) -> dict
                 "replicas": list(partition["replica_nodes"]),
                 "isr": list(partition["isr_nodes"]),
                 "eligible": eligible.get(partition["partition_index"]),
-                "start": starts.get(place),
-                "end": ends.get(place),
+                "start": starts.get(topic_partition),
+                "end": ends.get(topic_partition),
             }
         )
     return {

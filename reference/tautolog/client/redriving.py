@@ -30,6 +30,7 @@ from tautolog.client.reading.link import Link
 from tautolog.client.records import Outgoing
 from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.core.records.codecs import MOST_BYTES
+from tautolog.core.topic_partition import TopicPartition
 
 ID_TOPIC: Final = "tautolog.id.topic"
 """A worker lets the id count only on this topic."""
@@ -61,7 +62,7 @@ class _Topic(NamedTuple):
     """`id` is the name if the cluster has no ids. `error` says why the topic cannot be used."""
 
     id: str
-    leaders: dict[partitions.Place, int]
+    leaders: dict[TopicPartition, int]
     error: str = ""
 
 
@@ -75,7 +76,7 @@ class Sources:
         self._end = cache(self._read_end)
         self._groups = cache(self._list_groups)
         self._group = cache(self._read_group)
-        self._windows: dict[partitions.Place, tuple[range, dict[int, Fetched]]] = {}
+        self._windows: dict[TopicPartition, tuple[range, dict[int, Fetched]]] = {}
 
     def check(self, letter: DeadLetter) -> Redrive:
         """Return what must be sent for a dead letter. Raises `Refused`."""
@@ -97,8 +98,8 @@ class Sources:
 
     def _of_stub(self, letter: DeadLetter, topic: _Topic) -> Fetched:
         stub = f"{letter.place} is not sent, because it is a stub, and"
-        places = {f"{name}:{letter.partition}:{letter.offset}".encode() for name in (topic.id, letter.source)}
-        if letter.header(ORIGINAL) not in places:
+        partitions = {f"{name}:{letter.partition}:{letter.offset}".encode() for name in (topic.id, letter.source)}
+        if letter.header(ORIGINAL) not in partitions:
             raise Refused(f"{stub} its message was in another topic than today's {letter.source}")
         try:
             original = self._original(letter)
@@ -143,28 +144,28 @@ class Sources:
         identity = base64.urlsafe_b64encode(found.topic_id).decode().rstrip("=") if any(found.topic_id) else name
         return _Topic(identity, partitions.leaders(metadata))
 
-    def _read_end(self, place: partitions.Place) -> int:
-        leader = {place: self._topic(place[0]).leaders[place]}
-        end = partitions.offsets(self._link, leader, partitions.LATEST, committed=True).get(place)
+    def _read_end(self, partition: TopicPartition) -> int:
+        leader = {partition: self._topic(partition[0]).leaders[partition]}
+        end = partitions.offsets(self._link, leader, partitions.LATEST, committed=True).get(partition)
         if end is None:
-            raise Failed(f"the leader of {place[0]}:{place[1]} does not answer")
+            raise Failed(f"the leader of {partition[0]}:{partition[1]} does not answer")
         return end
 
     def _original(self, letter: DeadLetter) -> Fetched | None:
         """Return the record at the place that a dead letter names, or None if there is none. Raises `Failed`."""
-        place = letter.source, letter.partition
-        if place not in self._topic(letter.source).leaders or letter.offset >= self._end(place):
+        partition = letter.source, letter.partition
+        if partition not in self._topic(letter.source).leaders or letter.offset >= self._end(partition):
             return None
-        if place not in self._windows or letter.offset not in self._windows[place][0]:
+        if partition not in self._windows or letter.offset not in self._windows[partition][0]:
             if len(self._windows) >= MOST_WINDOWS:
                 self._windows.clear()
-            self._windows[place] = self._read_window(place, letter.offset)
-        return self._windows[place][1].get(letter.offset)
+            self._windows[partition] = self._read_window(partition, letter.offset)
+        return self._windows[partition][1].get(letter.offset)
 
-    def _read_window(self, place: partitions.Place, first: int) -> tuple[range, dict[int, Fetched]]:
+    def _read_window(self, partition: TopicPartition, first: int) -> tuple[range, dict[int, Fetched]]:
         """Return some offsets from `first` on, and the records that exist at them."""
-        (topic, index), damage = place, list[str]()
-        ends = {index: min(first + WINDOW, self._end(place))}
+        (topic, index), damage = partition, list[str]()
+        ends = {index: min(first + WINDOW, self._end(partition))}
         fetcher = Fetcher(self._link, topic, ends, committed=True, unreadable=damage.append, deleted=lambda _: None)
         found: dict[int, Fetched] = {}
         size = 0
@@ -187,7 +188,7 @@ class Sources:
             return set(), None
         group = groups.read(self._link, self._groups()[name])
         read = {topic for topic, _ in group.offsets}
-        read |= {place.rpartition(":")[0] for member in group.members for place in member["partitions"]}
+        read |= {partition.rpartition(":")[0] for member in group.members for partition in member["partitions"]}
         if group.type != "share":
             return read, None
         wanted = DescribeConfigsResource(GROUP, name, ["errors.deadletterqueue.topic.name"])

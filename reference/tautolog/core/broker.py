@@ -103,13 +103,13 @@ class Broker(Services):
 
         None means that the request is done.
         """
-        place = message.key, message.version
+        key_and_version = message.key, message.version
         if sender.listener == CONTROLLERS:
             if self.quorum.leader is None and (refusal := api.refused(message.key)) is not None:
                 self.reply(message.token, refusal, Durable.NOTHING)
                 return None
-            handle = self._node_handlers().get(place)
-        elif place in api.for_controller():
+            handle = self._node_handlers().get(key_and_version)
+        elif key_and_version in api.for_controller():
             self.forward(sender, message, message.body)
             return None
         else:

@@ -32,7 +32,7 @@ from tautolog.local.load.clients import (
 PARTITIONS, WORKERS, ORDERS, RATE = 6, 3, 6000, 1200
 GROUP_SECONDS, READ_SECONDS = 300.0, 300.0
 TOPIC, PRODUCER = "orders", "demo-producer"
-PLACES = [TopicPartition(TOPIC, part) for part in range(PARTITIONS)]
+TOPIC_PARTITIONS = [TopicPartition(TOPIC, part) for part in range(PARTITIONS)]
 RULES = "at-least-once"
 """The rules of the checkers for the demo's clients. The history names them."""
 HISTORY = "history.jsonl"
@@ -128,7 +128,7 @@ def _run(
     admin.close()
     workers.start(brokers.bootstrap)
     client = KafkaProducer(bootstrap_servers=brokers.bootstrap, client_id=PRODUCER, **PRODUCING)
-    producer = OrderProducer(client, recorder, PLACES, range(orders), rate)
+    producer = OrderProducer(client, recorder, TOPIC_PARTITIONS, range(orders), rate)
     producer.thread.start()
     pause = threading.Event()
     while producer.sent < orders // 2 and not producer.finished.is_set():
@@ -146,7 +146,7 @@ def _run(
         recorder.event("cluster", "info", "incomplete", f"the workers ended with exit code {code}: read {workers.log}")
     progress("reading everything once more", 0.95)
     with closing(KafkaConsumer(bootstrap_servers=brokers.bootstrap, client_id="demo-reader", **PATIENT)) as reader:
-        read_everything(reader, recorder, PLACES, READ_SECONDS)
+        read_everything(reader, recorder, TOPIC_PARTITIONS, READ_SECONDS)
     if producer.failure is not None:
         problem = f"the producer failed: {type(producer.failure).__name__}: {producer.failure}"
         recorder.event("cluster", "info", "incomplete", problem)
@@ -176,9 +176,9 @@ def wait_for_group(bootstrap: str, workers: Workers, seconds: float) -> None:
     consumer = KafkaConsumer(bootstrap_servers=bootstrap, client_id="demo-lag", group_id=worker.group, **PATIENT)
     pause, deadline = threading.Event(), time.monotonic() + seconds
     try:
-        ends = consumer.end_offsets(PLACES)
+        ends = consumer.end_offsets(TOPIC_PARTITIONS)
         while time.monotonic() < deadline and workers.running:
-            if all((consumer.committed(place) or 0) >= ends[place] for place in PLACES):
+            if all((consumer.committed(partition) or 0) >= ends[partition] for partition in TOPIC_PARTITIONS):
                 return
             pause.wait(0.1)
     finally:

@@ -148,9 +148,9 @@ def _read(bootstrap: str, topics: Sequence[str]) -> dict[str, set[int]]:
     """Read all records of all topics."""
     held: dict[str, set[int]] = {topic: set() for topic in topics}
     consumer = KafkaConsumer(bootstrap_servers=bootstrap, consumer_timeout_ms=READ_MS, **PATIENT)
-    places = [TopicPartition(topic, 0) for topic in topics]
-    consumer.assign(places)
-    consumer.seek_to_beginning(*places)
+    partitions = [TopicPartition(topic, 0) for topic in topics]
+    consumer.assign(partitions)
+    consumer.seek_to_beginning(*partitions)
     for record in consumer:
         held[record.topic].add(int(record.value))
     consumer.close()

@@ -44,7 +44,7 @@ REFUSED_PAUSE_S: Final = 1.0
 """After each further refusal, calls fail for this time without a new connection. Handshakes and logins cost much CPU time."""
 
 Versions = tuple[int, int]
-Place = tuple[str, int, str]
+Destination = tuple[str, int, str]
 """Host, port and channel."""
 
 
@@ -70,24 +70,24 @@ class Calls:
         self.refusals: dict[tuple[str, int], tuple[int, float]] = {}
         """The number of refusals since the last answered call, and the time of the last one, for each address."""
         self.loop = asyncio.get_running_loop()
-        self._channels: dict[Place, _Channel] = {}
+        self._channels: dict[Destination, _Channel] = {}
 
     def send(self, call: Call) -> None:
         """Send a request, over a new connection if there is none."""
-        place = (*call.to, call.channel)
-        channel = self._channels.get(place)
+        destination = (*call.to, call.channel)
+        channel = self._channels.get(destination)
         if channel is None:
             count, last_s = self.refusals.get(call.to, (0, 0.0))
             if count > MOST_REFUSALS and self.loop.time() < last_s + REFUSED_PAUSE_S:
                 failure = Failure(FailureKind.UNREACHABLE, f"{call.to[0]}:{call.to[1]} does not accept this node")
                 self.loop.call_soon(lambda: self.answered(call.number, failure))  # `close` may replace `answered`
                 return
-            channel = self._channels[place] = _Channel(self, place)
+            channel = self._channels[destination] = _Channel(self, destination)
         channel.send(call)
 
-    def ended(self, place: Place) -> None:
+    def ended(self, destination: Destination) -> None:
         """A connection has ended."""
-        del self._channels[place]
+        del self._channels[destination]
 
     def close(self) -> None:
         """End all connections. The node gets no more outcomes."""
@@ -123,9 +123,9 @@ class _Pending:
 class _Channel(asyncio.Protocol):
     """One connection, from its first call to its end."""
 
-    def __init__(self, calls: Calls, place: Place) -> None:
+    def __init__(self, calls: Calls, destination: Destination) -> None:
         self._calls = calls
-        self._place = place
+        self._destination = destination
         self._transport: asyncio.Transport | None = None
         self._frames = _Frames()
         self._known: dict[int, Versions] | None = None  # API key -> the versions that the other side supports
@@ -175,10 +175,10 @@ class _Channel(asyncio.Protocol):
         self.end(Failure(FailureKind.RESET, "the connection was closed because another call on it timed out"))
 
     def _close(self) -> None:
-        """Close the connection. Later calls to this place open a new one."""
+        """Close the connection. Later calls to this destination open a new one."""
         if not self._closed:
             self._closed = True
-            self._calls.ended(self._place)
+            self._calls.ended(self._destination)
             if self._transport is None:
                 self._connecting.cancel()
             else:
@@ -192,7 +192,7 @@ class _Channel(asyncio.Protocol):
 
     async def _connect(self) -> None:
         """Try the addresses of the host in turn."""
-        host, port, _ = self._place
+        host, port, _ = self._destination
         loop = self._calls.loop
         error: Exception = OSError("the host has no address")
         tls: dict[str, Any] = {}
@@ -311,7 +311,7 @@ class _Channel(asyncio.Protocol):
             raise ProtocolError(f"ApiVersions was refused with error {versions.error_code}")
         if self._security is not None:
             yield from self._security.login()
-        self._calls.problems.pop(self._place[:2], None)
+        self._calls.problems.pop(self._destination[:2], None)
         self._known = known = {api.api_key: (api.min_version, api.max_version) for api in versions.api_keys}
         unsent, self._unsent = self._unsent, []
         for pending in unsent:
@@ -328,12 +328,12 @@ class _Channel(asyncio.Protocol):
         except LoginError as error:
             self._not_accepted(str(error))
         else:
-            call = Call(0, self._place[:2], self._place[2], key, (version, version), body, 0)
+            call = Call(0, self._destination[:2], self._destination[2], key, (version, version), body, 0)
             self._write(_Pending(call, partial(self._continue, opening)), version)
 
     def _not_accepted(self, reason: str) -> None:
         """TLS or the login has failed. The node tries again and again, so the log says it only once."""
-        host, port, _ = self._place
+        host, port, _ = self._destination
         text = f"cannot connect to the node at {host}:{port}: {reason}"
         if self._calls.secured is not None and self._calls.problems.get((host, port)) != reason:
             self._calls.problems[host, port] = reason
@@ -344,8 +344,8 @@ class _Channel(asyncio.Protocol):
     def _count_refusal(self) -> None:
         """A node that expects another protocol, or that misses a permission, only closes the connection. So that counts, too."""
         if self._calls.secured is not None and not self._closed and not self._accepted:
-            count, _ = self._calls.refusals.get(self._place[:2], (0, 0.0))
-            self._calls.refusals[self._place[:2]] = count + 1, self._calls.loop.time()
+            count, _ = self._calls.refusals.get(self._destination[:2], (0, 0.0))
+            self._calls.refusals[self._destination[:2]] = count + 1, self._calls.loop.time()
 
 
 def _common(spoken: Versions, known: Versions | None) -> int | None:

@@ -16,10 +16,10 @@ from typing import Any, Final, NamedTuple
 
 from tautolog.core.broker import Broker
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.epoch_member import Place
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.metadata.publisher import Changes
 from tautolog.core.ports import Instant
+from tautolog.core.topic_partition import TopicIdPartition
 from tautolog.core.traffic import Traffic
 from tautolog.net.meter import Meter
 from tautolog.net.node import Driver
@@ -54,7 +54,7 @@ class Metrics:
         self._driver = driver
         self._meter = meter
         self._traffic: defaultdict[bytes, Traffic] = defaultdict(Traffic)
-        self._in_sync: dict[Place, tuple[int, ...]] = {}
+        self._in_sync: dict[TopicIdPartition, tuple[int, ...]] = {}
         self._shrinks = self._expands = 0
         broker.traffic = self._traffic
         broker.metadata.subscribe(self._changed)
@@ -65,12 +65,12 @@ class Metrics:
             self._traffic.pop(deleted.topic_id, None)
             for index in range(len(deleted.partitions)):
                 self._in_sync.pop((deleted.topic_id, index), None)
-        for place in changes.partitions:
-            topic = self._broker.image.by_id.get(place[0])
+        for partition in changes.partitions:
+            topic = self._broker.image.by_id.get(partition[0])
             if topic is not None:
-                state = topic.partitions[place[1]]
-                before = set(self._in_sync.get(place, state.isr))
-                self._in_sync[place] = tuple(state.isr)
+                state = topic.partitions[partition[1]]
+                before = set(self._in_sync.get(partition, state.isr))
+                self._in_sync[partition] = tuple(state.isr)
                 if state.leader == self._broker.node_id:
                     self._shrinks += not before.issubset(state.isr)
                     self._expands += not before.issuperset(state.isr)
@@ -172,10 +172,10 @@ class Metrics:
             for index, committed in partitions.items()
             if topic in topics and 0 <= index < len(topics[topic].partitions) and committed.offset >= 0
         ]
-        by_leader: defaultdict[int, set[Place]] = defaultdict(set)
+        by_leader: defaultdict[int, set[TopicIdPartition]] = defaultdict(set)
         for _, topic, index, _ in offsets:
             by_leader[topics[topic].partitions[index].leader].add((ids[topic], index))
-        ends: dict[Place, int] = {}
+        ends: dict[TopicIdPartition, int] = {}
         for found in await asyncio.gather(*map(self._ends, by_leader.values())):
             ends |= found
         lags = [
@@ -192,20 +192,24 @@ class Metrics:
             Family("kafka_consumergroup_lag", "Records that a group has not committed or finished.", labels, lags),
         ]
 
-    async def _ends(self, places: set[Place]) -> dict[Place, int]:
+    async def _ends(self, partitions: set[TopicIdPartition]) -> dict[TopicIdPartition, int]:
         """Ask one leader for its high watermarks."""
-        ends = await self._ask(self._broker.groups.share_offsets.find_ends, list(places))
-        return {place: end for place, end in ends.items() if not isinstance(end, ErrorCode)}
+        ends = await self._ask(self._broker.groups.share_offsets.find_ends, list(partitions))
+        return {partition: end for partition, end in ends.items() if not isinstance(end, ErrorCode)}
 
     async def _share_lags(self, group: ShareGroup) -> list[tuple[str, str, int, int]]:
         """The unfinished records of a share group, in each partition."""
-        names, places = dict(group.partitions.names), list(group.partitions.initialized)
-        starts = await self._ask(self._broker.groups.share_offsets.describe, group.group_id, places) if places else {}
+        names, partitions = dict(group.partitions.names), list(group.partitions.initialized)
+        starts = (
+            await self._ask(self._broker.groups.share_offsets.describe, group.group_id, partitions)
+            if partitions
+            else {}
+        )
         return [(group.group_id, names[at[0]], at[1], start.lag) for at, start in starts.items() if start.lag >= 0]
 
-    async def _ask(self, question: Callable[..., None], *arguments: Any) -> dict[Place, Any]:
+    async def _ask(self, question: Callable[..., None], *arguments: Any) -> dict[TopicIdPartition, Any]:
         """Call a function of the core whose last argument gets the answer. The answer is empty after `LEADERS_S`."""
-        answer: asyncio.Future[dict[Place, Any]] = asyncio.get_running_loop().create_future()
+        answer: asyncio.Future[dict[TopicIdPartition, Any]] = asyncio.get_running_loop().create_future()
 
         def step(now: Instant) -> None:
             self._broker.now = now

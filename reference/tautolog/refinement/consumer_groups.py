@@ -17,10 +17,10 @@ import attrs
 
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.epoch_member import LEFT, Assignment
-from tautolog.core.groups.epoch_member import Place as Partition
 from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from tautolog.core.messages.offset_commit import OffsetCommitRequest
-from tautolog.refinement.groups import Kept, Place
+from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.refinement.groups import Kept, LogEnd
 
 MOST_EPOCHS: Final = 16
 """The trace ends before this group epoch, so that a check takes seconds."""
@@ -37,7 +37,7 @@ class State(NamedTuple):
 
     epoch: int = FIRST_EPOCH - 1
     assignment_epoch: int = FIRST_EPOCH - 1
-    targets: Mapping[str, frozenset[Partition]] = {}
+    targets: Mapping[str, frozenset[TopicIdPartition]] = {}
     assignments: Mapping[str, Assignment] = {}
 
 
@@ -51,7 +51,7 @@ class Changed:
 
     time_ns: int
     node: str
-    place: Place
+    log_end: LogEnd
     state: State
     left: str
 
@@ -62,22 +62,22 @@ class Commit:
 
     time_ns: int
     node: str
-    place: Place
+    log_end: LogEnd
     member: str
     epoch: int
-    offsets: Mapping[Partition, int]
+    offsets: Mapping[TopicIdPartition, int]
 
 
 @attrs.define
 class Known:
     """The last observed state of a group on its coordinator."""
 
-    end: Place | None = None
+    end: LogEnd | None = None
     state: State = NEW
-    offsets: dict[Partition, Any] = attrs.field(factory=dict)
+    offsets: dict[TopicIdPartition, Any] = attrs.field(factory=dict)
 
 
-def _offsets(broker: Any, group: ConsumerGroup) -> dict[Partition, Any]:
+def _offsets(broker: Any, group: ConsumerGroup) -> dict[TopicIdPartition, Any]:
     topics = broker.image.topics
     return {
         (topics[topic].topic_id, number): committed
@@ -101,15 +101,15 @@ class ConsumerGroupsTrace:
             partition = broker.groups.journal.partition(group.group_id) if isinstance(group, ConsumerGroup) else None
             if partition is None:
                 continue
-            place = partition.index, partition.leader_epoch, partition.log.end_offset
+            log_end = partition.index, partition.leader_epoch, partition.log.end_offset
             known = self._known.setdefault(group, Known())
-            if known.end == place:
+            if known.end == log_end:
                 continue
-            known.end = place
+            known.end = log_end
             if group.static:
                 self._static.add(group.group_id)
             events = self._groups.setdefault(group.group_id, [])
-            at = time_ns, f"broker-{broker.node_id}", place
+            at = time_ns, f"broker-{broker.node_id}", log_end
             state = State(group.epoch, group.assignment_epoch, dict(group.targets), dict(group.assignments))
             if state != known.state:
                 known.state = state
@@ -126,7 +126,7 @@ class ConsumerGroupsTrace:
         """Return the lines of the trace, or none if no group without static members has committed anything."""
         lanes = []
         for name, events in self._groups.items():
-            happened = [event for event in events if kept(event.place)]
+            happened = [event for event in events if kept(event.log_end)]
             owners = {(event.member, event.epoch) for event in happened if isinstance(event, Commit)}
             if owners and name not in self._static:
                 lanes.append((len(owners), happened))
@@ -137,7 +137,7 @@ class ConsumerGroupsTrace:
         bounds = {
             "Member": max(len(writer.members), 1),
             "Epoch": MOST_EPOCHS,
-            "Partition": max(len(writer.partitions), 1),
+            "TopicIdPartition": max(len(writer.partitions), 1),
             "Offset": max([1, *map(len, writer.selected.values())]),
         }
         return [{"model": "groups-848", "bounds": bounds}, *lines]
@@ -148,9 +148,9 @@ class Client:
     """A member as the model describes it: its epoch, its partitions with the number of processed records, and its last answer."""
 
     epoch: int = -1
-    owned: dict[Partition, int] = attrs.field(factory=dict)
+    owned: dict[TopicIdPartition, int] = attrs.field(factory=dict)
     answered_epoch: int = -1
-    answered: frozenset[Partition] = frozenset()
+    answered: frozenset[TopicIdPartition] = frozenset()
 
 
 class _Writer:
@@ -158,15 +158,15 @@ class _Writer:
 
     def __init__(self, events: list[Changed | Commit]) -> None:
         self.members: dict[str, int] = {}
-        self.partitions: dict[Partition, int] = {}
-        self.selected: dict[Partition, list[int]] = {}
+        self.partitions: dict[TopicIdPartition, int] = {}
+        self.selected: dict[TopicIdPartition, list[int]] = {}
         """The records of each partition that the trace has."""
         self._events = events
         self._clients: dict[str, Client] = {}
-        self._committed: dict[Partition, int] = {}
+        self._committed: dict[TopicIdPartition, int] = {}
         self._waiting = [event for event in events if isinstance(event, Commit)]
         """The commits that are not accepted yet."""
-        self._sent: dict[tuple[Commit, Partition], int] = {}
+        self._sent: dict[tuple[Commit, TopicIdPartition], int] = {}
         """The offsets in the commits that their members have sent."""
         for commit in self._waiting:
             for partition, offset in commit.offsets.items():
@@ -192,7 +192,7 @@ class _Writer:
     def _member(self, name: str) -> int:
         return self.members.setdefault(name, len(self.members))
 
-    def _partition(self, partition: Partition) -> int:
+    def _partition(self, partition: TopicIdPartition) -> int:
         return self.partitions.setdefault(partition, len(self.partitions))
 
     # the coordinator
@@ -233,7 +233,7 @@ class _Writer:
         else:
             yield _action("expire_session", silent=self._member(name), new=epoch - FIRST_EPOCH)
 
-    def _reconciled(self, name: str, new: Assignment, target: frozenset[Partition]) -> Iterator[Line]:
+    def _reconciled(self, name: str, new: Assignment, target: frozenset[TopicIdPartition]) -> Iterator[Line]:
         """A heartbeat of a member has changed its assignment."""
         yield from self._take(name)
         client = self._clients[name]
@@ -247,7 +247,7 @@ class _Writer:
             line = _action("advance_member_epoch", known=self._member(name), now=new.epoch - FIRST_EPOCH)
             yield {**line, "state": self._given(name, new)}
 
-    def _revocation(self, name: str, lost: Partition, new: Assignment | None) -> Line:
+    def _revocation(self, name: str, lost: TopicIdPartition, new: Assignment | None) -> Line:
         line = _action("request_revocation", known=self._member(name), lost=self._partition(lost))
         return line if new is None else {**line, "state": self._given(name, new)}
 
@@ -294,7 +294,7 @@ class _Writer:
             if commit is until:
                 return
 
-    def _process(self, client: Client, commit: Commit, partition: Partition) -> Iterator[Line]:
+    def _process(self, client: Client, commit: Commit, partition: TopicIdPartition) -> Iterator[Line]:
         done, end = client.owned[partition], self._end(commit, partition)
         if end < done:
             end = 0  # a repeated request arrived late
@@ -306,11 +306,11 @@ class _Writer:
             client.owned[partition] = end
             yield _action("send_offset_commit", **self._request(commit, "now", partition, end))
 
-    def _end(self, commit: Commit, partition: Partition) -> int:
+    def _end(self, commit: Commit, partition: TopicIdPartition) -> int:
         """The number of records in the trace before this committed offset."""
         return bisect_left(self.selected[partition], commit.offsets[partition])
 
-    def _request(self, commit: Commit, epoch: str, partition: Partition, end: int) -> dict[str, int]:
+    def _request(self, commit: Commit, epoch: str, partition: TopicIdPartition, end: int) -> dict[str, int]:
         at = {"partition": self._partition(partition), "offset": end - 1}
         return {"owner": self._member(commit.member), epoch: commit.epoch - FIRST_EPOCH, **at}
 

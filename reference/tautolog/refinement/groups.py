@@ -26,19 +26,20 @@ import attrs
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.messages.join_group import JoinGroupRequest
 from tautolog.core.messages.offset_commit import OffsetCommitRequest
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.consumer import Assigned, Committing, Consumer, ConsumerEvent, Revoked
 from tautolog.sim.clients.fetching import Consumed
-from tautolog.sim.clients.protocol import TopicPartition, read_assignment, read_subscription
+from tautolog.sim.clients.protocol import read_assignment, read_subscription
 
 MOST_GENERATIONS: Final = 12
 """The trace ends before this generation, so that a check takes seconds."""
 SAMPLE: Final = 10
 """The number of records in the trace at which no member starts."""
 
-Place: TypeAlias = tuple[int, int, int]
+LogEnd: TypeAlias = tuple[int, int, int]
 """Where the log of a coordinator ended after a change: a partition of `__consumer_offsets`, the leader epoch and the offset."""
-Kept: TypeAlias = Callable[[Place], bool]
-"""Whether the log still has the record before this place."""
+Kept: TypeAlias = Callable[[LogEnd], bool]
+"""Whether the log still has the record before this end of the log."""
 
 
 @attrs.frozen
@@ -58,7 +59,7 @@ class Event:
     assigned: Mapping[str, list[TopicPartition]] = attrs.field(factory=dict)
     absent: frozenset[str] = frozenset()
     """The static members of a generation that have not joined it."""
-    place: Place | None = None
+    log_end: LogEnd | None = None
 
 
 @attrs.define
@@ -138,9 +139,9 @@ class GroupsTrace:
             changes = [*_changed_members(group, known, message), *_changed_offsets(group, known, message)]
             partition = broker.groups.journal.partition(group.group_id) if changes else None
             if partition is not None:
-                place = partition.index, partition.leader_epoch, partition.log.end_offset
+                log_end = partition.index, partition.leader_epoch, partition.log.end_offset
                 events = self._groups.setdefault(group.group_id, [])
-                events += [Event(time_ns, f"broker-{broker.node_id}", place=place, **change) for change in changes]
+                events += [Event(time_ns, f"broker-{broker.node_id}", log_end=log_end, **change) for change in changes]
 
     def observe_member(self, client: Consumer, now_ns: Callable[[], int]) -> None:
         """Observe this consumer from now on. Call this after its start."""
@@ -189,9 +190,9 @@ class GroupsTrace:
         """Return the lines of the trace, or none if no group has committed anything."""
         lanes: list[tuple[int, TopicPartition, list[Event]]] = []
         for events in self._groups.values():
-            happened = [event for event in events if event.place is None or kept(event.place)]
-            places = {at: None for event in happened if event.action == "commit" for at in event.offsets}
-            for at in places:
+            happened = [event for event in events if event.log_end is None or kept(event.log_end)]
+            partitions = {at: None for event in happened if event.action == "commit" for at in event.offsets}
+            for at in partitions:
                 owners = {
                     (event.member, event.generation)
                     for event in happened

@@ -16,6 +16,7 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.batches import Batch
 from tautolog.sim.clients.producer import Producer
 
@@ -23,11 +24,9 @@ MOST_BATCHES: Final = 60
 EARLIER: Final = 5
 """The number of batches before the first one that was sent again or began an epoch."""
 
-Place: TypeAlias = tuple[str, int]
-"""A topic and a partition."""
 Number: TypeAlias = tuple[int, int]
 """The producer epoch and the sequence of a batch."""
-LogOrder: TypeAlias = Callable[[Place, int], Sequence[Number]]
+LogOrder: TypeAlias = Callable[[TopicPartition, int], Sequence[Number]]
 """Returns the batches of a producer id in the log of a partition."""
 Event: TypeAlias = tuple[int, str, Number]
 """A time in nanoseconds, the name of an action, and the batch."""
@@ -51,9 +50,9 @@ class Lane:
         """The places in `sent` of the batches that were sent again or began an epoch."""
         sent = self.sent
         return [
-            place
-            for place, number in enumerate(sent)
-            if number in self.repeated or (place and number[0] != sent[place - 1][0])
+            partition
+            for partition, number in enumerate(sent)
+            if number in self.repeated or (partition and number[0] != sent[partition - 1][0])
         ]
 
 
@@ -61,7 +60,7 @@ class IdempotenceTrace:
     """The trace of one run."""
 
     def __init__(self) -> None:
-        self._lanes: dict[tuple[Place, int], Lane] = {}
+        self._lanes: dict[tuple[TopicPartition, int], Lane] = {}
         self._unsettled: dict[Producer, dict[Batch, tuple[Lane, Number]]] = {}
         """The batches without a result. When a producer crashes, they never get one."""
 
@@ -81,9 +80,9 @@ class IdempotenceTrace:
         for lane in client.lanes:
             for batch in sorted((*lane.in_flight, *lane.queue), key=lambda one: one.sequence):
                 if batch.sequence >= 0 and not batch.outcome and batch not in unsettled:
-                    place = lane.topic, lane.partition
+                    partition = lane.topic, lane.partition
                     seen, number = (
-                        self._lanes.setdefault((place, batch.producer_id), Lane()),
+                        self._lanes.setdefault((partition, batch.producer_id), Lane()),
                         (batch.epoch, batch.sequence),
                     )
                     unsettled[batch] = seen, number
@@ -93,10 +92,12 @@ class IdempotenceTrace:
         """Return the lines of the trace, or none if no producer was idempotent."""
         if not self._lanes:
             return []
-        (place, producer_id), lane = max(self._lanes.items(), key=lambda one: (len(one[1].notable), len(one[1].events)))
+        (partition, producer_id), lane = max(
+            self._lanes.items(), key=lambda one: (len(one[1].notable), len(one[1].events))
+        )
         first = max(0, min(lane.notable, default=0) - EARLIER)
         batches = {number: order for order, number in enumerate(lane.sent[first : first + MOST_BATCHES])}
-        stored = [number for number in log_order(place, producer_id) if number in batches]
+        stored = [number for number in log_order(partition, producer_id) if number in batches]
         epochs = sorted({epoch for epoch, _ in batches})
         bounds = {"Batch": len(batches), "Epoch": len(epochs), "Offset": max(len(stored), 1)}
         chosen = [event for event in lane.events if event[2] in batches]

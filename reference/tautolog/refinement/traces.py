@@ -11,9 +11,10 @@ from tautolog.campaign.steps import after_each_step
 from tautolog.core.broker import Broker
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.metadata.records import decode
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.refinement.consumer_groups import ConsumerGroupsTrace
 from tautolog.refinement.groups import GroupsTrace
-from tautolog.refinement.idempotence import IdempotenceTrace, Number, Place
+from tautolog.refinement.idempotence import IdempotenceTrace, Number
 from tautolog.refinement.quorum import QuorumTrace
 from tautolog.refinement.replication import ReplicationTrace
 from tautolog.refinement.transactions import TransactionsTrace, Written
@@ -92,9 +93,9 @@ class Traces:
             if lines
         }
 
-    def _latest(self, place: Place) -> tuple[Any, Any]:
+    def _latest(self, topic_partition: TopicPartition) -> tuple[Any, Any]:
         """The partition on its latest leader, and the disk of this broker."""
-        replicas = [(broker.replicas.get(*place), broker.storage) for broker in self._brokers.values()]
+        replicas = [(broker.replicas.get(*topic_partition), broker.storage) for broker in self._brokers.values()]
         found = [(partition, disk) for partition, disk in replicas if partition is not None]
         return max(found, key=lambda one: (one[0].leader_epoch, one[0].leads, one[0].log.end_offset))
 
@@ -104,13 +105,13 @@ class Traces:
         log = self._latest((topic, index))[0].log
         return bool(end <= log.end_offset and log.epochs.epoch_at(end - 1) == epoch)
 
-    def _group_kept(self, place: tuple[int, int, int]) -> bool:
+    def _group_kept(self, partition: tuple[int, int, int]) -> bool:
         """The same for a record of a group."""
-        return self._kept((OFFSETS_TOPIC, *place))
+        return self._kept((OFFSETS_TOPIC, *partition))
 
-    def _log_order(self, place: Place, producer_id: int) -> list[Number]:
+    def _log_order(self, topic_partition: TopicPartition, producer_id: int) -> list[Number]:
         """The producer's batches in the log of the latest leader."""
-        partition, disk = self._latest(place)
+        partition, disk = self._latest(topic_partition)
         with disk.without_faults():
             return [
                 (batch.producer_epoch, batch.base_sequence)

@@ -18,8 +18,9 @@ from typing import Any, Final, TypeAlias
 import attrs
 
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.core.transactions.records import read_transaction
-from tautolog.core.transactions.transaction import COMMITTED, DECIDED, Place, State, Transaction
+from tautolog.core.transactions.transaction import COMMITTED, DECIDED, State, Transaction
 
 MOST_EPOCHS: Final = 12
 """The trace ends before this epoch, so that a check takes seconds."""
@@ -53,7 +54,7 @@ class Stored:
     marker: bool
 
     @property
-    def place(self) -> Place:
+    def topic_partition(self) -> TopicPartition:
         """The partition."""
         return self.written[0], self.written[1]
 
@@ -73,7 +74,7 @@ class TransactionsTrace:
 
     def __init__(self) -> None:
         self._events: list[Changed | Stored] = []
-        self._seen: dict[Place, Seen] = {}
+        self._seen: dict[TopicPartition, Seen] = {}
         """The partitions that have taken part in transactions."""
 
     # observing
@@ -108,8 +109,8 @@ class TransactionsTrace:
                 partition = journal.partition(name)
                 written = TRANSACTIONS_TOPIC, partition.index, partition.leader_epoch, partition.log.end_offset
                 transaction = read_transaction(name, value)
-                for place in transaction.partitions:
-                    self._seen.setdefault(place, Seen())
+                for topic_partition in transaction.partitions:
+                    self._seen.setdefault(topic_partition, Seen())
                 epoch = asked.pop(name, -1)
                 self._events.append(Changed(now_ns(), f"broker-{broker.node_id}", written, transaction, epoch))
             return error
@@ -119,8 +120,8 @@ class TransactionsTrace:
 
     def observe(self, broker: Any, time_ns: int) -> None:
         """Note the transactions that have begun or ended in the partitions of this broker. Call this after each of its steps."""
-        for place, before in self._seen.items():
-            partition = broker.replicas.get(*place)
+        for topic_partition, before in self._seen.items():
+            partition = broker.replicas.get(*topic_partition)
             if partition is None or not partition.leads or partition.leader_epoch < before.leader_epoch:
                 continue
             leader_epoch, end = partition.leader_epoch, partition.log.end_offset
@@ -131,11 +132,11 @@ class TransactionsTrace:
             states = {known.producer_id: (known.epoch, known.current_txn_first_offset) for known in producers}
             for producer_id, (epoch, first) in states.items() if same or before.broker is None else ():
                 if before.producers.get(producer_id) != (epoch, first):
-                    written = *place, leader_epoch, end if first < 0 else first + 1
+                    written = *topic_partition, leader_epoch, end if first < 0 else first + 1
                     self._events.append(
                         Stored(time_ns, f"broker-{broker.node_id}", written, producer_id, epoch, marker=first < 0)
                     )
-            self._seen[place] = Seen(broker, leader_epoch, end, states)
+            self._seen[topic_partition] = Seen(broker, leader_epoch, end, states)
 
     # writing
 
@@ -164,10 +165,10 @@ Line: TypeAlias = tuple[str, dict[str, int]]
 """An action and its parameters."""
 
 
-def _added(old: Transaction, new: Transaction) -> list[Place]:
+def _added(old: Transaction, new: Transaction) -> list[TopicPartition]:
     """The new partitions of an ongoing transaction."""
     known = old.partitions if old.state is State.ONGOING else ()
-    return [place for place in new.partitions if place not in known]
+    return [partition for partition in new.partitions if partition not in known]
 
 
 class _Writer:
@@ -176,11 +177,11 @@ class _Writer:
     def __init__(self, first: Transaction) -> None:
         self.transactions: dict[int, int] = {}
         """Epoch -> the number of its transaction."""
-        self.partitions: dict[Place, int] = {}
+        self.partitions: dict[TopicPartition, int] = {}
         self.ends: dict[int, int] = {}
         """Partition -> the number of transactions in it."""
         self._first = self._state = first
-        self._sent: dict[int, dict[Place, None]] = {}
+        self._sent: dict[int, dict[TopicPartition, None]] = {}
         """Epoch -> the partitions to which its client has sent a batch."""
         self._used: set[int] = set()
         """The epochs in requests of clients."""
@@ -197,8 +198,8 @@ class _Writer:
         self._used = {event.epoch - self._first.epoch for event in own}
         for before, after in pairwise(own):
             if after.transaction.state is State.ONGOING:
-                places = _added(before.transaction, after.transaction)
-                self._sent.setdefault(after.epoch - self._first.epoch, {}).update(dict.fromkeys(places))
+                partitions = _added(before.transaction, after.transaction)
+                self._sent.setdefault(after.epoch - self._first.epoch, {}).update(dict.fromkeys(partitions))
         for event in events:
             if isinstance(event, Stored):
                 if event.producer_id != self._first.producer_id:
@@ -220,16 +221,16 @@ class _Writer:
     def _number(self, transaction: Transaction) -> int:
         return transaction.epoch - self._first.epoch
 
-    def _partition(self, place: Place) -> int:
-        return self.partitions.setdefault(place, len(self.partitions))
+    def _partition(self, partition: TopicPartition) -> int:
+        return self.partitions.setdefault(partition, len(self.partitions))
 
     def _begun(self, epoch: int) -> Iterator[Line]:
         """The client with this epoch has begun its transaction."""
         if epoch not in self.transactions:
             number = self.transactions[epoch] = len(self.transactions)
             yield "begin_transaction", {"transaction": number, "producer": 0, "now": epoch}
-            for place in self._sent.get(epoch, ()):
-                yield "send_batch", {"transaction": number, "partition": self._partition(place)}
+            for partition in self._sent.get(epoch, ()):
+                yield "send_batch", {"transaction": number, "partition": self._partition(partition)}
 
     def _changed(self, new: Transaction, asked: int) -> Iterator[Line]:
         """The coordinator has a new state. `asked` is the epoch in the request of the client."""
@@ -239,16 +240,16 @@ class _Writer:
             yield "init_producer_id", epochs
         elif new.state is State.ONGOING:
             yield from self._begun(asked)
-            for place in _added(old, new):
-                at = {"transaction": self.transactions[asked], "partition": self._partition(place)}
+            for partition in _added(old, new):
+                at = {"transaction": self.transactions[asked], "partition": self._partition(partition)}
                 yield "add_partition", {**at, "producer": 0, "now": self._number(old)}
         elif new.state in DECIDED:
             self._commits[self._number(new)] = new.state in COMMITTED
             yield from self._decided(old, epochs, asked, commits=new.state in COMMITTED)
         elif old.partitions:
             action = "confirm_commit_marker" if new.state in COMMITTED else "confirm_abort_marker"
-            for place in old.partitions:
-                yield action, {"producer": 0, "now": self._number(old), "partition": self._partition(place)}
+            for partition in old.partitions:
+                yield action, {"producer": 0, "now": self._number(old), "partition": self._partition(partition)}
             yield "complete_transaction", {"producer": 0}
 
     def _decided(self, old: Transaction, epochs: dict[str, int], asked: int, *, commits: bool) -> Iterator[Line]:
@@ -268,7 +269,7 @@ class _Writer:
             yield "prepare_abort" if known else "abort_unknown_transaction", {"transaction": number, **epochs}
 
     def _append(self, event: Stored) -> Iterator[Line]:
-        epoch, partition = event.epoch - self._first.epoch, self._partition(event.place)
+        epoch, partition = event.epoch - self._first.epoch, self._partition(event.topic_partition)
         yield from self._begun(epoch)
         offset = self.ends.get(partition, 0)
         self.ends[partition] = offset + 1
@@ -278,4 +279,4 @@ class _Writer:
     def _marker(self, event: Stored) -> Iterator[Line]:
         epoch = event.epoch - self._first.epoch
         action = "write_commit_marker" if self._commits.get(epoch) else "write_abort_marker"
-        yield action, {"producer": 0, "now": epoch, "partition": self._partition(event.place)}
+        yield action, {"producer": 0, "now": epoch, "partition": self._partition(event.topic_partition)}

@@ -17,8 +17,9 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final, Self
 
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.testing import recording
-from tautolog.testing.history import History, Place
+from tautolog.testing.history import History
 from tautolog.testing.last_read import Record, read_all
 
 LOG_LINES: Final = 50
@@ -179,8 +180,8 @@ class Kafka(Brokers):
         if isolation_level not in {"read_uncommitted", "read_committed"}:
             raise ValueError(f"isolation_level={isolation_level!r}: choose 'read_uncommitted' or 'read_committed'")
         real = self._topics.get(topic, topic)
-        places = [(real, number) for number in range(self._ask("partitions", real))]
-        return read_all(self._ask, places, committed=isolation_level == "read_committed")
+        partitions = [(real, number) for number in range(self._ask("partitions", real))]
+        return read_all(self._ask, partitions, committed=isolation_level == "read_committed")
 
     def history(self) -> History:
         """Begin to record what the Kafka clients of this process send and get. `assert_holds` checks it."""
@@ -191,7 +192,7 @@ class Kafka(Brokers):
             recording.histories.add(self._history)
         return self._history
 
-    def _read_all(self, last: dict[Place, int]) -> list[Any]:
+    def _read_all(self, last: dict[TopicPartition, int]) -> list[Any]:
         """End all faults, and read everything."""
         self._ask("repair", self.numbers)
         counts = {topic: self._ask("partitions", topic) for topic in dict.fromkeys(topic for topic, _ in last)}

@@ -15,6 +15,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
+from tautolog.core.topic_partition import TopicPartition
+
 HEADER: Final = "tautolog-record"
 LAST_READ: Final = "last-read"
 """The process that reads everything in the end."""
@@ -32,8 +34,6 @@ class Received(NamedTuple):
     value: Any
 
 
-Place = tuple[str, int]
-"""A topic and a partition."""
 Event = tuple[int, str, str, str, Callable[[], Any]]
 """Time, process, type, function, and a function that returns the value."""
 
@@ -98,7 +98,7 @@ class History:
         self,
         path: Path | None,
         addresses: Iterable[str],
-        read_all: Callable[[dict[Place, int]], list[Received]],
+        read_all: Callable[[dict[TopicPartition, int]], list[Received]],
         now_ns: Callable[[], int] = time.monotonic_ns,
     ) -> None:
         self.path = path
@@ -114,7 +114,7 @@ class History:
         self._consumer_numbers = count(1)
         self._producers: WeakKeyDictionary[Any, Producer] = WeakKeyDictionary()
         self._consumers: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
-        self._last: dict[Place, int] = {}
+        self._last: dict[TopicPartition, int] = {}
         self._foreign: set[tuple[str, int]] = set()
 
     def send(self, client: Any, topic: str, value: Any) -> tuple[Sent, tuple[str, bytes]]:
@@ -199,18 +199,18 @@ class History:
 
     def _saw(self, topic: str, partition: int | None, offset: int | None) -> None:
         if partition is not None:
-            place = topic, partition
-            self._last[place] = max(self._last.get(place, -1), -1 if offset is None else offset)
+            topic_partition = topic, partition
+            self._last[topic_partition] = max(self._last.get(topic_partition, -1), -1 if offset is None else offset)
 
 
 def _split_at_gaps(records: list[Received]) -> list[list[Received]]:
     parts: list[list[Received]] = [[]]
-    expected: dict[Place, int] = {}
+    expected: dict[TopicPartition, int] = {}
     for record in records:
-        place = record.topic, record.partition
-        if record.offset > expected.get(place, record.offset):
+        partition = record.topic, record.partition
+        if record.offset > expected.get(partition, record.offset):
             parts.append([])
-        expected[place] = record.offset + 1
+        expected[partition] = record.offset + 1
         parts[-1].append(record)
     return parts
 

@@ -38,7 +38,9 @@ class Record(NamedTuple):
     serialized_header_size: int
 
 
-def read_all(ask: Callable[..., Any], places: Iterable[tuple[str, int]], *, committed: bool = False) -> list[Record]:
+def read_all(
+    ask: Callable[..., Any], partitions: Iterable[tuple[str, int]], *, committed: bool = False
+) -> list[Record]:
     """Read these partitions, one after the other. `ask` calls a method of the supervisor's `Cluster`.
 
     Raises:
@@ -47,7 +49,7 @@ def read_all(ask: Callable[..., Any], places: Iterable[tuple[str, int]], *, comm
     """
     found: list[Record] = []
     settled = None
-    for topic, partition in places:
+    for topic, partition in partitions:
         start, end, written = _answer(ask, "offsets", topic, partition, committed)
         settled = settled or time.monotonic() + SETTLE_S
         while end < written and time.monotonic() < settled:

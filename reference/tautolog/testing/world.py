@@ -12,6 +12,7 @@ from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import REPLICATION_FACTORS, BrokerConfig
 from tautolog.core.records.record import batch_records
 from tautolog.extras import how_to_install
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.cluster import PORT, add_brokers, all_ready
 from tautolog.sim.machine import State
@@ -20,7 +21,7 @@ from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 from tautolog.testing import recording
 from tautolog.testing.brokers import as_text
-from tautolog.testing.history import History, Place, Received
+from tautolog.testing.history import History, Received
 from tautolog.testing.hosts import POLL_SECONDS, Host, Program, start_soon
 from tautolog.testing.injector import Injector
 from tautolog.testing.unsupported import MissingExtra
@@ -51,13 +52,13 @@ class Kafka:
             raise LookupError(f"{topic}-{partition} has no leader")
         return self.brokers[int(state.leader) - 1]
 
-    def _leading(self, place: Place) -> ServerProcess | None:
+    def _leading(self, partition: TopicPartition) -> ServerProcess | None:
         """The leader of a partition, if it runs and has opened the log."""
         try:
-            process = self._processes[self.brokers.index(self.leader(*place))]
+            process = self._processes[self.brokers.index(self.leader(*partition))]
         except LookupError:
             return None
-        return None if process.node is None or process.node.replicas.get(*place) is None else process
+        return None if process.node is None or process.node.replicas.get(*partition) is None else process
 
     @property
     def is_ready(self) -> bool:
@@ -65,7 +66,11 @@ class Kafka:
         return (
             all(process.is_serving for process in self._processes)
             and all_ready(self._processes)
-            and all(self._leading(place) for process in self._processes for place in process.node.replicas.partitions)
+            and all(
+                self._leading(partition)
+                for process in self._processes
+                for partition in process.node.replicas.partitions
+            )
         )
 
     def history(self) -> History:
@@ -75,18 +80,20 @@ class Kafka:
         recording.histories.add(history)
         return history
 
-    def _read_all(self, places: Iterable[Place]) -> list[Received]:
+    def _read_all(self, partitions: Iterable[TopicPartition]) -> list[Received]:
         """The records of these partitions, from the logs of their leaders. No simulated time passes."""
         found = []
-        for place in places:
-            process = self._leading(place)
+        for partition in partitions:
+            process = self._leading(partition)
             if process is None:
-                raise RuntimeError(f"{place[0]}-{place[1]} has no leader: call `await world.healed()` before the check")
+                raise RuntimeError(
+                    f"{partition[0]}-{partition[1]} has no leader: call `await world.healed()` before the check"
+                )
             with process.disk.without_faults():
-                for batch, chunk in process.node.replicas.get(*place).log.batches(0):
+                for batch, chunk in process.node.replicas.get(*partition).log.batches(0):
                     for record in () if batch.is_control else batch_records(chunk, batch):
                         value = None if record.value is None else bytes(record.value)
-                        found.append(Received(*place, record.offset, record.headers, value))
+                        found.append(Received(*partition, record.offset, record.headers, value))
         return found
 
     async def create_topic(self, name: str, partitions: int = 1, configs: Mapping[str, object] | None = None) -> None:

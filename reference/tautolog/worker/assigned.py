@@ -56,7 +56,7 @@ class Assigned:
     """A partition that the group has assigned to this worker.
 
     Attributes:
-        place: Topic and number.
+        partition: Topic and number.
         log: The same for the store, with the topic's id.
         subscription: The topic's handler and settings.
         offsets: The finished offsets, and the offset to commit.
@@ -86,7 +86,7 @@ class Assigned:
 
     def __init__(
         self,
-        place: TopicPartition,
+        partition: TopicPartition,
         log: Partition,
         subscription: Subscription,
         start: int,
@@ -94,7 +94,7 @@ class Assigned:
         held: Mapping[str, int],
         mark: str = MARK,
     ) -> None:
-        self.place = place
+        self.topic_partition = partition
         self.log = log
         self.subscription = subscription
         self.offsets = Offsets(start)
@@ -130,7 +130,7 @@ class Assigned:
         self._known_until = max(ends, default=0)  # the store knows nothing of later offsets
 
     def __str__(self) -> str:
-        return f"{self.place.topic}-{self.place.partition}"
+        return f"{self.topic_partition.topic}-{self.topic_partition.partition}"
 
     def begin(self) -> None:
         """Count a job that starts."""

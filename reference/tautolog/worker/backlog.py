@@ -80,11 +80,11 @@ class Backlog:
 
     """
 
-    def __init__(self, place: TopicPartition, log: str, start: int) -> None:
+    def __init__(self, partition: TopicPartition, log: str, start: int) -> None:
         self.position = self.taken = start
         self.epoch = -1
         self.fetched_bytes = self.open_bytes = 0
-        self._place = place
+        self._partition = partition
         self._log = log
         self._batches: deque[Batch] = deque()
         self._open: tuple[Batch, Iterator[tuple[Message, int]]] | None = None
@@ -168,7 +168,7 @@ class Backlog:
         first = max(after, batch.first, batch.offset if batch.magic == MAGIC else 0)
         if first >= batch.end:
             return None  # each offset of the batch had a message
-        topic, number = self._place
+        topic, number = self._partition
         reason = f"the batch with the offsets {first} to {batch.end - 1} of {topic}-{number} cannot be read: {error}"
         return Message(topic, number, first, None, None, (), -1, self._log), reason
 
@@ -185,7 +185,7 @@ class Backlog:
         return expanded
 
     def _records(self, batch: Batch) -> Iterator[tuple[Message, int]]:
-        (topic, number), log = self._place, self._log
+        (topic, number), log = self._partition, self._log
         first, end, data, _, base = batch
         attributes, _, base_timestamp, append_time, count = _FIELDS.unpack_from(data)
         at, appended, last = _RECORDS_AT, attributes & LOG_APPEND_TIME, base - 1
@@ -259,7 +259,7 @@ class Backlog:
             entries = _old_entries(inner)
             if batch.magic == 1:  # the inner offsets are relative, and the outer one is that of the last record
                 shift = batch.offset - max((offset for offset, _ in _old_entries(inner)), default=0)
-        (topic, number), last = self._place, batch.first - 1
+        (topic, number), last = self._partition, batch.first - 1
         for offset, body in entries:
             _, own_timestamp, key, value = _old_fields(body)
             if last < offset + shift < batch.end:

@@ -85,10 +85,10 @@ class Cluster:
         for connection in self._connections.values():
             connection.close()
 
-    def leader(self, place: TopicPartition) -> Leader:
+    def leader(self, partition: TopicPartition) -> Leader:
         """The leader of a partition."""
-        topic = self.topics.get(place.topic)
-        return topic.leaders.get(place.partition, Leader()) if topic else Leader()
+        topic = self.topics.get(partition.topic)
+        return topic.leaders.get(partition.partition, Leader()) if topic else Leader()
 
     async def ask(self, node: int, api: Api, request: Message, wait_seconds: float | None = None) -> tuple[int, Any]:
         """Return the version and the answer. A request that waits at the broker has its own connection, and delays no other."""
@@ -128,14 +128,14 @@ class Cluster:
             self._answering = []
 
     async def offsets(
-        self, places: Collection[TopicPartition], which: int, *, committed: bool = False
+        self, partitions: Collection[TopicPartition], which: int, *, committed: bool = False
     ) -> dict[TopicPartition, int]:
         """The `EARLIEST` or `LATEST` offsets. A partition whose leader does not give one is absent: ask again later."""
         by_leader: dict[int, list[TopicPartition]] = {}
-        for place in places:
-            by_leader.setdefault(self.leader(place).node, []).append(place)
+        for partition in partitions:
+            by_leader.setdefault(self.leader(partition).node, []).append(partition)
         answers = await asyncio.gather(*(self._offsets(node, its, which, committed) for node, its in by_leader.items()))
-        return {place: offset for answer in answers for place, offset in answer.items()}
+        return {partition: offset for answer in answers for partition, offset in answer.items()}
 
     def report(self, error: BaseException) -> None:
         """Log an error that the worker waits out. A refusal needs an operator, and anything else usually passes."""
@@ -164,11 +164,13 @@ class Cluster:
     async def _offsets(
         self,
         node: int,
-        places: list[TopicPartition],
+        partitions: list[TopicPartition],
         which: int,
         committed: bool,  # noqa: FBT001  # one caller
     ) -> dict[TopicPartition, int]:
-        asked = by_topic((one, ListOffsetsPartition(one.partition, self.leader(one).epoch, which)) for one in places)
+        asked = by_topic(
+            (one, ListOffsetsPartition(one.partition, self.leader(one).epoch, which)) for one in partitions
+        )
         request = ListOffsetsRequest(-1, int(committed), [ListOffsetsTopic(*topic) for topic in asked.items()])
         try:
             _, answer = await self.ask(node, LIST_OFFSETS, request)
@@ -183,7 +185,7 @@ class Cluster:
                     self.stale.set()
                 elif partition.offset >= 0:
                     found[TopicPartition(topic.name, partition.partition_index)] = partition.offset
-        return {place: found[place] for place in places if place in found}
+        return {topic_partition: found[topic_partition] for topic_partition in partitions if topic_partition in found}
 
     def _learn(self, version: int, answer: Any) -> None:
         if not answer.brokers:
@@ -223,6 +225,6 @@ class Cluster:
 def by_topic(items: Iterable[tuple[TopicPartition, Item]]) -> dict[str, list[Item]]:
     """Group the parts of a request by their topic, in the order of the first part of each."""
     found: dict[str, list[Item]] = {}
-    for place, item in items:
-        found.setdefault(place.topic, []).append(item)
+    for partition, item in items:
+        found.setdefault(partition.topic, []).append(item)
     return found

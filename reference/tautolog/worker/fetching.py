@@ -75,7 +75,7 @@ class Source:
 
     def __init__(self, partition: Assigned, uuid: bytes, known: Known, backlog: Backlog) -> None:
         self.partition = partition
-        self.place = partition.place
+        self.topic_partition = partition.topic_partition
         self.uuid = uuid
         self.known = known
         self.backlog = backlog
@@ -116,7 +116,7 @@ class Fetcher:
     async def fetch(self, node: int, wanted: dict[Source, int], most_bytes: int, wait_ms: int) -> None:
         """Fetch so many bytes of each partition. Only the first partition with records may get more, for one large batch."""
         try:
-            epochs = {source: self._cluster.leader(source.place).epoch for source in wanted}
+            epochs = {source: self._cluster.leader(source.topic_partition).epoch for source in wanted}
             if unchecked := {one: epoch for one, epoch in epochs.items() if _needs_check(one, epoch)}:
                 await self._check_positions(node, unchecked)
                 if any(_needs_check(one, epoch) for one, epoch in unchecked.items()):
@@ -134,7 +134,7 @@ class Fetcher:
     def _request(self, wanted: dict[Source, int], epochs: dict[Source, int], most: int, wait_ms: int) -> FetchRequest:
         topics: dict[str, FetchTopic] = {}
         for source, size in wanted.items():
-            name, number = source.place
+            name, number = source.topic_partition
             topics.setdefault(name, FetchTopic(name, source.uuid)).partitions.append(
                 FetchPartition(number, epochs[source], source.backlog.position, partition_max_bytes=size)
             )
@@ -150,7 +150,9 @@ class Fetcher:
     def _receive(self, version: int, answer: Any, epochs: dict[Source, int]) -> list[Source]:
         """Add the records to the backlogs. Return the partitions whose position is outside their log."""
         by_id = version > FETCH_BY_NAME.highest
-        asked = {(one.uuid if by_id else one.place.topic, one.place.partition): one for one in epochs}
+        asked = {
+            (one.uuid if by_id else one.topic_partition.topic, one.topic_partition.partition): one for one in epochs
+        }
         outside, first = [], True
         for topic in () if answer.error_code else answer.responses:
             for data in topic.partitions:
@@ -194,9 +196,7 @@ class Fetcher:
             self._cluster.stale.set()
 
     def _refused(self, source: Source, code: int) -> None:
-        text = (
-            f"{source.partition} at offset {source.backlog.position}: {describe(topic_error(code, source.place.topic))}"
-        )
+        text = f"{source.partition} at offset {source.backlog.position}: {describe(topic_error(code, source.topic_partition.topic))}"
         if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             self._reactions.fail(WorkerError(f"messages cannot be read: {text}"))
         elif code not in MOVED and code != ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -212,7 +212,7 @@ class Fetcher:
     async def _check_positions(self, node: int, epochs: dict[Source, int]) -> None:
         """Ask a new leader whether its log has the batches that an earlier leader has sent."""
         asked = by_topic(
-            (one.place, OffsetForLeaderPartition(one.place.partition, epoch, one.backlog.epoch))
+            (one.topic_partition, OffsetForLeaderPartition(one.topic_partition.partition, epoch, one.backlog.epoch))
             for one, epoch in epochs.items()
         )
         request = OffsetForLeaderEpochRequest(-1, [OffsetForLeaderTopic(*topic) for topic in asked.items()])
@@ -223,7 +223,7 @@ class Fetcher:
         else:
             ends = {(topic.topic, one.partition): one for topic in answer.topics for one in topic.partitions}
         for source, epoch in epochs.items():
-            end = ends.get(source.place)
+            end = ends.get(source.topic_partition)
             if end is not None and end.error_code:
                 self._refused(source, end.error_code)
             elif end is not None and 0 <= end.end_offset < source.backlog.position:
@@ -235,12 +235,19 @@ class Fetcher:
         """Continue partitions whose position is outside their log."""
         self._delay(sources)
         await self._reactions.refresh()  # a former leader that does not know of its successor has a short log, too
-        places = [source.place for source in sources]
-        starts, ends = await self._cluster.offsets(places, EARLIEST), await self._cluster.offsets(places, LATEST)
+        partitions = [source.topic_partition for source in sources]
+        starts, ends = (
+            await self._cluster.offsets(partitions, EARLIEST),
+            await self._cluster.offsets(partitions, LATEST),
+        )
         reset = self._settings["auto_offset_reset"]
         for source in sources:
-            start, end, position = starts.get(source.place), ends.get(source.place), source.backlog.position
-            topic = self._cluster.topics.get(source.place.topic)
+            start, end, position = (
+                starts.get(source.topic_partition),
+                ends.get(source.topic_partition),
+                source.backlog.position,
+            )
+            topic = self._cluster.topics.get(source.topic_partition.topic)
             if start is None or end is None or start <= position <= end or topic is None or topic.uuid != source.uuid:
                 continue
             if reset == "none":

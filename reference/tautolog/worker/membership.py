@@ -159,12 +159,14 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
     def on_partitions_assigned(self, assigned: Collection[TopicPartition]) -> None:
         """Start reading. aiokafka sends no heartbeats until this returns, so it does not wait for the store."""
         self._consumer.pause(*assigned)
-        for place in assigned:
-            self._consumer.seek(place, 0)  # without a position, the consumer would ask for one
+        for partition in assigned:
+            self._consumer.seek(partition, 0)  # without a position, the consumer would ask for one
         if self._leaving.is_set():
             return
         if self._history:
-            self._history.note("assigned", [f"{place.topic}-{place.partition}" for place in sorted(assigned)])
+            self._history.note(
+                "assigned", [f"{partition.topic}-{partition.partition}" for partition in sorted(assigned)]
+            )
         self._assigned = sorted(assigned)
         self._start_reading()
 
@@ -242,7 +244,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                 self.joined.set()  # with "latest", a message is sure to be read only when its partition is open
             try:
                 for opened in await self._opener.open(waiting):
-                    self._partitions[opened.partition.place] = opened.partition
+                    self._partitions[opened.partition.topic_partition] = opened.partition
                     self._reader.add(*opened)
             except FATAL as error:
                 self.leave(WorkerError(f"the partitions cannot be opened: {describe(error)}"))
@@ -250,7 +252,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                 self.leave(error)
             except KafkaError as error:
                 self._cluster.report(error)
-            if waiting := [place for place in waiting if place not in self._partitions]:
+            if waiting := [partition for partition in waiting if partition not in self._partitions]:
                 await asyncio.sleep(RETRY_SECONDS)
         self.joined.set()
 
@@ -260,10 +262,12 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._outdated.set()
 
     def _look_for_new_topics(self) -> None:
-        for place, source in self._reader.sources.items():
-            topic = self._cluster.topics.get(place.topic)
+        for partition, source in self._reader.sources.items():
+            topic = self._cluster.topics.get(partition.topic)
             if topic is not None and topic.uuid != source.uuid:
-                self._cluster.warn(f"topic {place.topic} was deleted and created again: the worker reads the new one")
+                self._cluster.warn(
+                    f"topic {partition.topic} was deleted and created again: the worker reads the new one"
+                )
                 source.partition.revoke()
                 source.partition.lost = True  # its offsets must not be committed to the new topic
                 self._outdated.set()
@@ -320,7 +324,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             stalled = sorted(unopened) if self._retrying.available.is_set() and not self._lock.locked() else []
             answers = dict.fromkeys(stalled, -1) | self._reader.answers()
             if silent := watchdog.silent(asyncio.get_running_loop().time(), answers):
-                names = ", ".join(f"{place.topic}-{place.partition}" for place in silent)
+                names = ", ".join(f"{partition.topic}-{partition.partition}" for partition in silent)
                 self.leave(
                     CutOff(f"no broker answered for {names} for {SILENCE_SECONDS:g} s: this worker leaves the group")
                 )

@@ -97,45 +97,62 @@ class Opener:
         if progress.finished:
             await self._store.save(progress, {})
 
-    async def open(self, places: Collection[TopicPartition]) -> list[Opened]:
+    async def open(self, partitions: Collection[TopicPartition]) -> list[Opened]:
         """Open the partitions whose leases are free and whose position is known, and return them. Raises `KafkaError`."""
         await self.refresh()
         topics = dict(self._cluster.topics)
-        places = [place for place in places if place.topic in topics]
+        partitions = [topic_partition for topic_partition in partitions if topic_partition.topic in topics]
         if self._transactions:
-            await self._transactions.open(places)
-        committed = await self._admin.committed(self._worker.group, places)
-        logs = {place: Partition(topics[place.topic].id, place.partition) for place in places}
+            await self._transactions.open(partitions)
+        committed = await self._admin.committed(self._worker.group, partitions)
+        logs = {
+            topic_partition: Partition(topics[topic_partition.topic].id, topic_partition.partition)
+            for topic_partition in partitions
+        }
         held: dict[str, int] = {}
         if self._leases:
             held = await self._leases.take(list(map(str, logs.values())), force=self._worker.guarantee == "inbox")
-            self.leased = {place for place in places if str(logs[place]) not in held}
-            logs = {place: one for place, one in logs.items() if place not in self.leased}
+            self.leased = {topic_partition for topic_partition in partitions if str(logs[topic_partition]) not in held}
+            logs = {topic_partition: one for topic_partition, one in logs.items() if topic_partition not in self.leased}
         known = await self._store.load(list(logs.values()))
         marks = {name: self._mark(topic) for name, topic in topics.items()}
-        outdated = {place for place, offset in committed.items() if _is_outdated(offset.metadata, marks[place.topic])}
+        outdated = {
+            topic_partition
+            for topic_partition, offset in committed.items()
+            if _is_outdated(offset.metadata, marks[topic_partition.topic])
+        }
         notes, replaced = await self._replaced(logs, known)
-        outdated |= {place for place in replaced if place in committed and _is_of_worker(committed[place].metadata)}
-        committed = {place: offset for place, offset in committed.items() if place not in outdated}
+        outdated |= {
+            topic_partition
+            for topic_partition in replaced
+            if topic_partition in committed and _is_of_worker(committed[topic_partition].metadata)
+        }
+        committed = {
+            topic_partition: offset for topic_partition, offset in committed.items() if topic_partition not in outdated
+        }
         offsets, changed = {}, set()
-        for place, one in logs.items():
-            begin = await self._resume(place, one, committed.get(place), known)
-            offsets[place] = begin.offset
-            if begin.forget or place not in committed:
-                changed.add(place)
-        offsets |= await self._first_offsets([place for place in logs if offsets[place] is None], outdated)
-        starts = {place: offset for place, offset in offsets.items() if offset is not None}
+        for topic_partition, one in logs.items():
+            begin = await self._resume(topic_partition, one, committed.get(topic_partition), known)
+            offsets[topic_partition] = begin.offset
+            if begin.forget or topic_partition not in committed:
+                changed.add(topic_partition)
+        offsets |= await self._first_offsets(
+            [topic_partition for topic_partition in logs if offsets[topic_partition] is None], outdated
+        )
+        starts = {topic_partition: offset for topic_partition, offset in offsets.items() if offset is not None}
         if commits := {one: OffsetAndMetadata(starts[one], marks[one.topic]) for one in starts if one in changed}:
             await self._consumer.commit(commits)
-        if noted := {note: [range(1)] for place in starts for note in notes.get(place, ())}:
+        if noted := {note: [range(1)] for topic_partition in starts for note in notes.get(topic_partition, ())}:
             await self._store.save(Progress(finished=noted), {})  # only now, because the old commit is replaced
         opened = []
-        for place, offset in starts.items():
-            one, subscription = logs[place], self._worker.subscriptions[place.topic]
+        for topic_partition, offset in starts.items():
+            one, subscription = logs[topic_partition], self._worker.subscriptions[topic_partition.topic]
             self.truncated.pop(one, None)
             lease = {name: token for name, token in held.items() if name == str(one)}
-            partition = Assigned(place, one, subscription, offset, known[one], lease, marks[place.topic])
-            opened.append(Opened(partition, topics[place.topic].uuid, known[one]))
+            partition = Assigned(
+                topic_partition, one, subscription, offset, known[one], lease, marks[topic_partition.topic]
+            )
+            opened.append(Opened(partition, topics[topic_partition.topic].uuid, known[one]))
         return opened
 
     async def _replaced(
@@ -149,28 +166,32 @@ class Opener:
             return {}, set()
         prefix = f"opened:{self._cluster.id}"
         notes = {
-            place: [Partition(f"{prefix}:{kind}", place.partition) for kind in (place.topic, f"id:{one.topic_id}")]
-            for place, one in logs.items()
+            partition: [
+                Partition(f"{prefix}:{kind}", partition.partition) for kind in (partition.topic, f"id:{one.topic_id}")
+            ]
+            for partition, one in logs.items()
         }
         stored = await self._store.load([note for pair in notes.values() for note in pair])
-        new = {place: pair for place, pair in notes.items() if not stored[pair[1]].finished}
-        return new, {place for place in new if stored[new[place][0]].finished and not known[logs[place]].finished}
+        new = {partition: pair for partition, pair in notes.items() if not stored[pair[1]].finished}
+        return new, {
+            partition for partition in new if stored[new[partition][0]].finished and not known[logs[partition]].finished
+        }
 
     async def _resume(
         self,
-        place: TopicPartition,
+        topic_partition: TopicPartition,
         partition: Partition,
         committed: OffsetAndMetadata | None,
         known: dict[Partition, Known],
     ) -> Start:
         """Decide where the group continues, and delete the state that does not apply there."""
         begin = start(
-            f"{place.topic}-{place.partition}",
+            f"{topic_partition.topic}-{topic_partition.partition}",
             committed.offset if committed else None,
             MARK if committed and _is_of_worker(committed.metadata) else None,
             known[partition],
             inbox=self._worker.guarantee == "inbox",
-            ids=self._worker.subscriptions[place.topic].id is not None,
+            ids=self._worker.subscriptions[topic_partition.topic].id is not None,
         )
         if begin.message:
             log.warning("%s", begin.message)
@@ -187,13 +208,13 @@ class Opener:
         return begin
 
     async def _first_offsets(
-        self, places: list[TopicPartition], outdated: Collection[TopicPartition]
+        self, partitions: list[TopicPartition], outdated: Collection[TopicPartition]
     ) -> Mapping[TopicPartition, int]:
         """Where partitions begin for which neither Kafka nor the store has an offset."""
-        if not places:
+        if not partitions:
             return {}
         if self._reset == "none":
-            names = ", ".join(f"{place.topic}-{place.partition}" for place in sorted(places))
+            names = ", ".join(f"{partition.topic}-{partition.partition}" for partition in sorted(partitions))
             raise WorkerError(
                 f"the group {self._worker.group} has no offset for {names}, and auto_offset_reset is 'none': "
                 "set one with tautolog group reset"
@@ -201,13 +222,15 @@ class Opener:
         old = []
         if self._reset == "latest":
             await self.note_partitions()
-            places = [place for place in places if place.topic in self._cluster.topics]
-            firsts = {place: self._first(place.topic) for place in places if place not in outdated}
+            partitions = [partition for partition in partitions if partition.topic in self._cluster.topics]
+            firsts = {partition: self._first(partition.topic) for partition in partitions if partition not in outdated}
             known = await self._store.load(list(dict.fromkeys(firsts.values())))
-            old = [place for place, first in firsts.items() if known[first].is_finished(place.partition)]
+            old = [partition for partition, first in firsts.items() if known[first].is_finished(partition.partition)]
         stable = self._cluster.settings["isolation_level"] == "read_committed"
         ends = await self._cluster.offsets(old, LATEST, committed=stable)
-        return ends | await self._cluster.offsets([place for place in places if place not in old], EARLIEST)
+        return ends | await self._cluster.offsets(
+            [partition for partition in partitions if partition not in old], EARLIEST
+        )
 
     def _first(self, name: str) -> Partition:
         return Partition(f"first:{self._cluster.id}:{self._cluster.topics[name].id}", 0)

@@ -233,7 +233,9 @@ class Processor:
             offsets, outbox = [message.offset for message in messages], Outbox()
             await self._call_with(job, messages, outbox)
             for record in outbox.records:
-                if record.topic == partition.place.topic:  # else the worker would skip it as a copy of its cause
+                if (
+                    record.topic == partition.topic_partition.topic
+                ):  # else the worker would skip it as a copy of its cause
                     record.fields["headers"] = [one for one in record.fields["headers"] if one[0] != ID_HEADER]
             partition.finish_with(offsets, outbox.records)
         else:

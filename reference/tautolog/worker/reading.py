@@ -54,14 +54,14 @@ class Reader:
 
     def add(self, partition: Assigned, uuid: bytes, known: Known) -> None:
         """Begin to read a partition of the topic with this id."""
-        backlog = Backlog(partition.place, str(partition.log), partition.offsets.next)
-        source = self.sources[partition.place] = Source(partition, uuid, known, backlog)
+        backlog = Backlog(partition.topic_partition, str(partition.log), partition.offsets.next)
+        source = self.sources[partition.topic_partition] = Source(partition, uuid, known, backlog)
         self._to_fetch[source] = self._to_take[source] = None
         self._changed.set()
 
     def answers(self) -> dict[TopicPartition, int]:
         """The number of answers for each partition that waits for records."""
-        return {place: one.answers for place, one in self.sources.items() if one.wanted}
+        return {partition: one.answers for partition, one in self.sources.items() if one.wanted}
 
     async def run(self) -> None:
         """Read until this is cancelled."""
@@ -147,12 +147,12 @@ class Reader:
 
     def _node(self, source: Source, now: float) -> int:
         """The broker that serves a partition, or -1."""
-        topic = self._cluster.topics.get(source.place.topic)
+        topic = self._cluster.topics.get(source.topic_partition.topic)
         if topic is None or topic.uuid != source.uuid:
             return -1
         if now >= source.replica[1]:
             source.replica = -1, 0.0
-        node = source.replica[0] if source.replica[0] >= 0 else self._cluster.leader(source.place).node
+        node = source.replica[0] if source.replica[0] >= 0 else self._cluster.leader(source.topic_partition).node
         if node < 0:
             self._cluster.stale.set()
         return node
@@ -171,9 +171,9 @@ class Reader:
         """Ask for the ends of the partitions that are not fetched, so that their lag is true while it grows."""
         while True:
             await asyncio.sleep(END_SECONDS)
-            paused = [place for place, source in self.sources.items() if not source.fetching]
-            for place, end in (await self._cluster.offsets(paused, LATEST)).items():
-                self.sources[place].end = end
+            paused = [partition for partition, source in self.sources.items() if not source.fetching]
+            for partition, end in (await self._cluster.offsets(paused, LATEST)).items():
+                self.sources[partition].end = end
 
 
 def _memory(source: Source) -> int:

@@ -95,7 +95,7 @@ class Saver:
         try:
             async with asyncio.timeout(COMMIT_SECONDS):
                 await self._consumer.commit(
-                    {p.place: OffsetAndMetadata(offset, p.mark) for p, offset in offsets.items()}
+                    {p.topic_partition: OffsetAndMetadata(offset, p.mark) for p, offset in offsets.items()}
                 )
         except (CommitFailedError, IllegalStateError):
             log.info("a rebalance came before offsets were committed: finished messages are fetched again and skipped")

@@ -52,22 +52,22 @@ class Transactions:
         self._failed = failed
         self._producers: dict[TopicPartition, AIOKafkaProducer] = {}
 
-    async def open(self, places: Collection[TopicPartition]) -> None:
+    async def open(self, partitions: Collection[TopicPartition]) -> None:
         """Fence the earlier owners of these partitions."""
-        new = [place for place in places if place not in self._producers]
+        new = [partition for partition in partitions if partition not in self._producers]
         for error in await asyncio.gather(*map(self._open, new), return_exceptions=True):
             if error is not None:
                 raise error
 
-    async def _open(self, place: TopicPartition) -> None:
-        name = f"{self._worker.group}-{place.topic}-{place.partition}"
+    async def _open(self, partition: TopicPartition) -> None:
+        name = f"{self._worker.group}-{partition.topic}-{partition.partition}"
         producer = kafka.producer(self._worker.bootstrap, self._worker.kafka, name)
         try:
             await producer.start()
         except BaseException:
             await kafka.close(producer.stop)
             raise
-        self._producers[place] = producer
+        self._producers[partition] = producer
 
     async def close(self) -> None:
         """Close the producers. The next owner of a partition aborts its open transaction."""
@@ -80,7 +80,7 @@ class Transactions:
         return all(await asyncio.gather(*(self._commit(partition, offset) for partition, offset in offsets.items())))
 
     async def _commit(self, partition: Assigned, offset: int) -> bool:
-        producer = self._producers[partition.place]
+        producer = self._producers[partition.topic_partition]
         records = partition.take_records(offset)
         sent: list[asyncio.Future[object]] = []
         try:
@@ -92,7 +92,7 @@ class Transactions:
                     if one.topic in self._unbatched:
                         await sent[-1]
                 await asyncio.gather(*sent)  # aiokafka commits the transaction even if a record was refused
-                committed = {partition.place: OffsetAndMetadata(offset, partition.mark)}
+                committed = {partition.topic_partition: OffsetAndMetadata(offset, partition.mark)}
                 await producer.send_offsets_to_transaction(committed, self._worker.group)
                 await producer.commit_transaction()
         except FAILED as error:
@@ -127,7 +127,7 @@ class Transactions:
         decided = set()
         for offset, record in records:
             for tries in range(1, 0 if offset in decided else UNKNOWN_TRIES + 1):
-                producer = producer or await self._begin_anew(partition.place)
+                producer = producer or await self._begin_anew(partition.topic_partition)
                 try:
                     await producer.send_and_wait(record.topic, **record.fields)
                 except KafkaError as error:
@@ -142,11 +142,11 @@ class Transactions:
                 break
         return bool(decided)
 
-    async def _begin_anew(self, place: TopicPartition) -> AIOKafkaProducer:
-        await kafka.close(self._producers.pop(place).stop)
-        await self._open(place)
-        await self._producers[place].begin_transaction()
-        return self._producers[place]
+    async def _begin_anew(self, partition: TopicPartition) -> AIOKafkaProducer:
+        await kafka.close(self._producers.pop(partition).stop)
+        await self._open(partition)
+        await self._producers[partition].begin_transaction()
+        return self._producers[partition]
 
 
 def _after_refusal(partition: Assigned, offset: int, record: Record, error: KafkaError) -> Progress:

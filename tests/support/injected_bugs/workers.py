@@ -33,7 +33,7 @@ def batch_becomes_dead_letters_without_a_split(patch):
 
 def new_topic_is_read_at_the_old_position(patch):
     def node(self, source, now):
-        if topic := self._cluster.topics.get(source.place.topic):
+        if topic := self._cluster.topics.get(source.topic_partition.topic):
             source.uuid = topic.uuid
         return real(self, source, now)
 

@@ -39,7 +39,7 @@ def test_position_is_checked_before_a_new_leader_is_fetched_from(code, end, rest
 
     cluster = Cluster("broker:1", settings.of(Worker("shop"), "worker"), ["orders"])
     cluster.topics, cluster.ask = {"orders": Topic("id", UUID, {0: Leader(2, 4)})}, ask
-    source = Source(SimpleNamespace(place=PLACE, revoked=False), UUID, Known(), Backlog(PLACE, "id:0", 10))
+    source = Source(SimpleNamespace(topic_partition=PLACE, revoked=False), UUID, Known(), Backlog(PLACE, "id:0", 10))
     source.backlog.epoch = source.checked_epoch = 3
     fetcher = Fetcher(cluster, Counters(), Reactions(None, lambda _, offset: truncated.append(offset), None))
     asyncio.run(fetcher.fetch(2, {source: 1000}, 1000, 0))

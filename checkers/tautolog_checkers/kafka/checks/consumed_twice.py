@@ -25,8 +25,7 @@ from tautolog_checkers.verdict import Anomalies
 
 ANOMALY = "consumed-twice"
 
-Place = tuple[Any, Any]
-"""Group and key."""
+GroupAndKey = tuple[Any, Any]
 
 NOWHERE: frozenset[Any] = frozenset()
 
@@ -99,7 +98,7 @@ class _Consumed:
 
 def _polled(history: KafkaHistory, anomalies: Anomalies) -> None:
     readers = [entry for entry in group_readers(history) if entry[0].type == OK]
-    commits: dict[Place, list[tuple[Any, int]]] = commits_of(history.worker_events)
+    commits: dict[GroupAndKey, list[tuple[Any, int]]] = commits_of(history.worker_events)
     reporting = reporting_groups(history)
     for reader, group, _ in readers:
         if commits_polled(history, reader, reports=group in reporting):
@@ -108,8 +107,8 @@ def _polled(history: KafkaHistory, anomalies: Anomalies) -> None:
                 commits.setdefault((group, key), []).append((reader, beyond))
     for listed in commits.values():
         listed.sort(key=lambda entry: entry[0].ret)
-    registers: dict[Place, Committed] = {}
-    consumed: dict[Place, _Consumed] = {}
+    registers: dict[GroupAndKey, Committed] = {}
+    consumed: dict[GroupAndKey, _Consumed] = {}
     for reader, group, sought in readers:
         for key, (_, values) in reader.reads.items():
             if sought is None or key in sought:

@@ -127,8 +127,8 @@ class Fetcher:
     def _stalled(self, seconds: float) -> None:
         before, self._stalled_seconds = self._stalled_seconds, self._stalled_seconds + seconds
         if self._ends is not None and self._stalled_seconds > WAIT_SECONDS and (left := self.unfinished()):
-            place = f"partition {left[0]} gave no record at offset {self.positions[left[0]]} for {WAIT_SECONDS:g} s"
-            raise Failed(f"{place}: {self._trouble}" if self._trouble else place)
+            partition = f"partition {left[0]} gave no record at offset {self.positions[left[0]]} for {WAIT_SECONDS:g} s"
+            raise Failed(f"{partition}: {self._trouble}" if self._trouble else partition)
         if self._trouble and before // TIMEOUT_SECONDS < self._stalled_seconds // TIMEOUT_SECONDS:
             printing.problem(f"still waiting for records: {self._trouble}")
 
@@ -189,8 +189,8 @@ class Fetcher:
             self.positions[index] = int(min(following, end))
 
     def _start_again(self, index: int) -> None:
-        place = self._topic, index
-        start = partitions.offsets(self._link, {place: self._leaders[index]}, partitions.EARLIEST).get(place)
+        partition = self._topic, index
+        start = partitions.offsets(self._link, {partition: self._leaders[index]}, partitions.EARLIEST).get(partition)
         if start is None:
             self._trouble = f"the leader of partition {index} does not say where it begins"
             return

@@ -8,7 +8,6 @@ from typing import Any, Final
 import attrs
 
 from tautolog.client.reading.link import Link
-from tautolog.client.reading.partitions import Place
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.subscription import read_assignment
 from tautolog.core.messages import describe_share_group_offsets as share
@@ -19,6 +18,7 @@ from tautolog.core.messages.offset_fetch import OffsetFetchRequest
 from tautolog.core.messages.share_group_describe import ShareGroupDescribeRequest
 from tautolog.core.messages.streams_group_describe import StreamsGroupDescribeRequest
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.topic_partition import TopicPartition
 
 LIST_GROUPS: Final = 16, 0, 5
 OFFSET_FETCH: Final = 9, 2, 7
@@ -45,24 +45,24 @@ class Group:
     state: str
     protocol: str | None = None
     members: list[dict[str, Any]] = attrs.Factory(list)
-    offsets: dict[Place, int] = attrs.Factory(dict)
-    share_lags: dict[Place, int] = attrs.Factory(dict)
+    offsets: dict[TopicPartition, int] = attrs.Factory(dict)
+    share_lags: dict[TopicPartition, int] = attrs.Factory(dict)
     error: int = 0
 
-    def document(self, ends: dict[Place, int]) -> dict[str, Any]:
+    def document(self, ends: dict[TopicPartition, int]) -> dict[str, Any]:
         """Describe the group. Read the `ends` of the partitions after the group, so that no lag is too small."""
-        owners = {place: member["member"] for member in self.members for place in member["partitions"]}
+        owners = {partition: member["member"] for member in self.members for partition in member["partitions"]}
         partitions = []
-        for place, offset in sorted(self.offsets.items()):
-            end = ends.get(place)
+        for partition, offset in sorted(self.offsets.items()):
+            end = ends.get(partition)
             partitions.append(
                 {
-                    "topic": place[0],
-                    "partition": place[1],
+                    "topic": partition[0],
+                    "partition": partition[1],
                     "committed": offset,
                     "end": end,
-                    "lag": self.share_lags.get(place, None if end is None else max(end - offset, 0)),
-                    "member": owners.get(f"{place[0]}:{place[1]}"),
+                    "lag": self.share_lags.get(partition, None if end is None else max(end - offset, 0)),
+                    "member": owners.get(f"{partition[0]}:{partition[1]}"),
                 }
             )
         about = {"group": self.name, "state": self.state, "type": self.type, "protocol": self.protocol}
@@ -133,7 +133,7 @@ def _member(kind: str, group: Any, member: Any) -> dict[str, Any]:
     }
 
 
-def _assigned(kind: str, group: Any, member: Any) -> list[Place]:
+def _assigned(kind: str, group: Any, member: Any) -> list[TopicPartition]:
     if kind == "classic":
         try:
             return read_assignment(member.member_assignment) if group.protocol_type == "consumer" else []

@@ -21,7 +21,8 @@ from tautolog.cli import printing
 from tautolog.cli.remote import Cluster
 from tautolog.client.reading import groups, partitions
 from tautolog.client.reading.link import Link, connect
-from tautolog.client.reading.partitions import EARLIEST, LATEST, NOBODY, Place, View
+from tautolog.client.reading.partitions import EARLIEST, LATEST, NOBODY, View
+from tautolog.core.topic_partition import TopicPartition
 
 Row = dict[str, Any]
 Key = TypeVar("Key", bound=Hashable)
@@ -87,13 +88,19 @@ class Reader:
         up = [node_id for node_id, broker in view.brokers.items() if broker is not None]
         listed, error = groups.listed(link, up)
         found = [groups.read(link, group) for group in listed]
-        committed = {(group.name, *place): offset for group in found for place, offset in group.offsets.items()}
+        committed = {
+            (group.name, *topic_partition): offset
+            for group in found
+            for topic_partition, offset in group.offsets.items()
+        }
         reading = self._committed.of(committed, time.monotonic())
-        leaders = {partition.place: partition.leader for partition in view.partitions}
+        leaders = {partition.topic_partition: partition.leader for partition in view.partitions}
         ends = partitions.offsets(link, leaders, LATEST)
         writing = self._written.of(ends, time.monotonic())
-        starts = {place: 0 for place, end in ends.items() if end == 0}
-        starts |= partitions.offsets(link, {place: leaders[place] for place, end in ends.items() if end}, EARLIEST)
+        starts = {topic_partition: 0 for topic_partition, end in ends.items() if end == 0}
+        starts |= partitions.offsets(
+            link, {topic_partition: leaders[topic_partition] for topic_partition, end in ends.items() if end}, EARLIEST
+        )
         sizes = partitions.sizes(link, up)
         by_topic = _partitions(view, starts, ends, writing, sizes)
         documents = {group.name: group.document(ends) for group in found}
@@ -103,7 +110,9 @@ class Reader:
         brokers = view.nodes()
         for row in brokers:
             row["bytes"] = sum(sizes[row["broker"]].values()) if row["broker"] in sizes else None
-            row["rate"] = total(rate for place, rate in writing.items() if leaders[place] == row["broker"])
+            row["rate"] = total(
+                rate for topic_partition, rate in writing.items() if leaders[topic_partition] == row["broker"]
+            )
         problems = _problems(view, brokers)
         if error:
             problems.append("some groups may be missing, because a broker did not list them")
@@ -159,15 +168,15 @@ def _client_counters(host: str, port: int) -> dict[tuple[str, str], float]:
 
 def _partitions(
     view: View,
-    starts: dict[Place, int],
-    ends: dict[Place, int],
-    rates: dict[Place, float],
-    sizes: dict[int, dict[Place, int]],
+    starts: dict[TopicPartition, int],
+    ends: dict[TopicPartition, int],
+    rates: dict[TopicPartition, float],
+    sizes: dict[int, dict[TopicPartition, int]],
 ) -> dict[str, list[Row]]:
     by_topic: dict[str, list[Row]] = {}
     for partition in view.partitions:
-        place = partition.place
-        start, end = starts.get(place), ends.get(place)
+        topic_partition = partition.topic_partition
+        start, end = starts.get(topic_partition), ends.get(topic_partition)
         by_topic.setdefault(partition.topic, []).append(
             {
                 "partition": partition.index,
@@ -178,8 +187,8 @@ def _partitions(
                 "start": start,
                 "end": end,
                 "records": None if start is None or end is None else max(0, end - start),
-                "bytes": sizes.get(partition.leader, {}).get(place),
-                "rate": rates.get(place),
+                "bytes": sizes.get(partition.leader, {}).get(topic_partition),
+                "rate": rates.get(topic_partition),
             }
         )
     return by_topic

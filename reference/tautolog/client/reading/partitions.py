@@ -15,9 +15,7 @@ from tautolog.core.messages.describe_cluster import DescribeClusterRequest
 from tautolog.core.messages.describe_log_dirs import DescribeLogDirsRequest
 from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.core.messages.metadata import MetadataResponse
-
-Place = tuple[str, int]
-"""A topic and a partition."""
+from tautolog.core.topic_partition import TopicPartition
 
 LIST_OFFSETS: Final = 2, 2, 7
 DESCRIBE_LOG_DIRS: Final = 35, 1, 4
@@ -44,7 +42,7 @@ class Partition:
     lag: dict[int, int | None]
 
     @property
-    def place(self) -> Place:
+    def topic_partition(self) -> TopicPartition:
         """The topic and the index."""
         return self.topic, self.index
 
@@ -100,32 +98,34 @@ def look(link: Link) -> View:
             brokers.setdefault(other.broker_id, None)
         brokers[node_id] = None if node_id in link.silent else broker
     partitions = []
-    for place, state in sorted(states.items()):
-        end = ends.get(state.leader_id, {}).get(place)
+    for partition, state in sorted(states.items()):
+        end = ends.get(state.leader_id, {}).get(partition)
         lag = {}
         for node_id in state.replica_nodes:
             if node_id != state.leader_id:
-                own = ends.get(node_id, {}).get(place)
+                own = ends.get(node_id, {}).get(partition)
                 lag[node_id] = None if own is None or end is None else max(0, end - own)
-        partitions.append(Partition(*place, state.leader_id, state.replica_nodes, state.isr_nodes, lag))
+        partitions.append(Partition(*partition, state.leader_id, state.replica_nodes, state.isr_nodes, lag))
     return View(metadata.cluster_id, _controller(link, metadata), brokers, partitions)
 
 
-def leaders(metadata: MetadataResponse) -> dict[Place, int]:
+def leaders(metadata: MetadataResponse) -> dict[TopicPartition, int]:
     """The leader of each partition."""
-    return {place: state.leader_id for place, state in _states(metadata).items()}
+    return {partition: state.leader_id for partition, state in _states(metadata).items()}
 
 
-def offsets(link: Link, led_by: dict[Place, int], timestamp: int, *, committed: bool = False) -> dict[Place, int]:
+def offsets(
+    link: Link, led_by: dict[TopicPartition, int], timestamp: int, *, committed: bool = False
+) -> dict[TopicPartition, int]:
     """Ask the leaders for the offsets at a time, or for `LATEST` or `EARLIEST`. Partitions without an answer are left out."""
-    found: dict[Place, int] = {}
+    found: dict[TopicPartition, int] = {}
     for leader in set(led_by.values()) - {NOBODY}:
-        led = [place for place, node_id in led_by.items() if node_id == leader]
+        led = [partition for partition, node_id in led_by.items() if node_id == leader]
         found |= _offsets_of(link, leader, led, timestamp, CONSUMER, int(committed))
     return found
 
 
-def sizes(link: Link, nodes: Iterable[int]) -> dict[int, dict[Place, int]]:
+def sizes(link: Link, nodes: Iterable[int]) -> dict[int, dict[TopicPartition, int]]:
     """The bytes of the replicas on each broker that answers."""
     found = {}
     for node_id in nodes:
@@ -141,19 +141,19 @@ def sizes(link: Link, nodes: Iterable[int]) -> dict[int, dict[Place, int]]:
     return found
 
 
-def _states(metadata: MetadataResponse) -> dict[Place, Any]:
+def _states(metadata: MetadataResponse) -> dict[TopicPartition, Any]:
     return {(topic.name or "", state.partition_index): state for topic in metadata.topics for state in topic.partitions}
 
 
 def _offsets_of(
-    link: Link, node_id: int, places: list[Place], timestamp: int, replica_id: int, isolation: int = 0
-) -> dict[Place, int]:
-    found: dict[Place, int] = {}
-    places = sorted(places)
-    for first in range(0, len(places), AT_ONCE):
+    link: Link, node_id: int, partitions: list[TopicPartition], timestamp: int, replica_id: int, isolation: int = 0
+) -> dict[TopicPartition, int]:
+    found: dict[TopicPartition, int] = {}
+    partitions = sorted(partitions)
+    for first in range(0, len(partitions), AT_ONCE):
         topics = [
             ListOffsetsTopic(name, [ListOffsetsPartition(index, -1, timestamp) for _, index in of_topic])
-            for name, of_topic in groupby(places[first : first + AT_ONCE], lambda place: place[0])
+            for name, of_topic in groupby(partitions[first : first + AT_ONCE], lambda partition: partition[0])
         ]
         answer = link.maybe(node_id, LIST_OFFSETS, ListOffsetsRequest(replica_id, isolation, topics))
         for topic in answer.topics if answer else ():

@@ -14,7 +14,7 @@ from tautolog.core.protections import Protection
 from tautolog.core.records.batch import Batch, parse
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.services import Services
-from tautolog.core.transactions.transaction import Place
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.core.transactions.verification import Errors, Question
 
 _ABORTABLE_SINCE: Final = 11
@@ -43,7 +43,7 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
     if len({(one.producer_id, one.producer_epoch) for _, one in batches}) > 1:
         then(dict.fromkeys(found, ErrorCode.INVALID_PRODUCER_ID_MAPPING))
         return
-    unknown = [place for place, batch in found.items() if not _is_open(broker, place, batch)]
+    unknown = [partition for partition, batch in found.items() if not _is_open(broker, partition, batch)]
     if not unknown:
         then({})
         return
@@ -51,18 +51,18 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
     question = Question(body.transactional_id or "", batch.producer_id, batch.producer_epoch, unknown, adds)
 
     def answered(errors: Errors) -> None:
-        for place, later in dict(reversed(_transactional(broker, request))).items():  # the first batch of each
-            if place not in unknown and not _is_open(broker, place, later):  # it has changed in the meantime
-                errors[place] = ErrorCode.NOT_ENOUGH_REPLICAS
-            known = later.producer_id in broker.replicas.partitions[place].log.producers.producers
+        for partition, later in dict(reversed(_transactional(broker, request))).items():  # the first batch of each
+            if partition not in unknown and not _is_open(broker, partition, later):  # it has changed in the meantime
+                errors[partition] = ErrorCode.NOT_ENOUGH_REPLICAS
+            known = later.producer_id in broker.replicas.partitions[partition].log.producers.producers
             if adds and not known and later.base_sequence > 0:  # each transaction begins with sequence number 0
-                errors.setdefault(place, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
+                errors.setdefault(partition, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
         then(_for_client(errors, request.version))
 
     broker.verification.ask(question, answered)
 
 
-def _transactional(broker: Services, request: Request) -> list[tuple[Place, Batch]]:
+def _transactional(broker: Services, request: Request) -> list[tuple[TopicPartition, Batch]]:
     """Return the transactional batches for partitions that this broker leads. A request can name a partition twice."""
     body = request.body
     assert isinstance(body, ProduceRequest)
@@ -83,9 +83,9 @@ def _transactional(broker: Services, request: Request) -> list[tuple[Place, Batc
     return found
 
 
-def _is_open(broker: Services, place: Place, batch: Batch) -> bool:
+def _is_open(broker: Services, partition: TopicPartition, batch: Batch) -> bool:
     """Whether the partition has the first records of this transaction."""
-    producers = broker.replicas.partitions[place].log.producers
+    producers = broker.replicas.partitions[partition].log.producers
     return producers.in_transaction(batch.producer_id, batch.producer_epoch)
 
 
@@ -108,4 +108,4 @@ def _for_client(errors: Errors, version: int) -> Errors:
     names = {ErrorCode.PRODUCER_FENCED: ErrorCode.INVALID_PRODUCER_EPOCH}
     if version < _ABORTABLE_SINCE:
         names[ErrorCode.TRANSACTION_ABORTABLE] = ErrorCode.INVALID_TXN_STATE
-    return {place: names.get(error, error) for place, error in errors.items()}
+    return {partition: names.get(error, error) for partition, error in errors.items()}

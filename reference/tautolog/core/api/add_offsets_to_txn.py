@@ -40,5 +40,5 @@ def _add(broker: Services, body: AddOffsetsToTxnRequest) -> ErrorCode:
     found = broker.transactions.check(body.transactional_id, body.producer_id, body.producer_epoch)
     if isinstance(found, ErrorCode):
         return found
-    place = OFFSETS_TOPIC, partition_of(body.group_id, len(topic.partitions))
-    return broker.transactions.add(found, [place], new_epochs=False)
+    partition = OFFSETS_TOPIC, partition_of(body.group_id, len(topic.partitions))
+    return broker.transactions.add(found, [partition], new_epochs=False)

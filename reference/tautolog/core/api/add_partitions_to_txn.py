@@ -21,7 +21,7 @@ from tautolog.core.messages.add_partitions_to_txn import (
 )
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
-from tautolog.core.transactions.transaction import Place
+from tautolog.core.topic_partition import TopicPartition
 
 KEY = 24
 VERSIONS = (0, 5)
@@ -54,35 +54,40 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
 def _add(
     broker: Services, asked: AddPartitionsToTxnTransaction, version: int = _BY_BROKERS
 ) -> list[AddPartitionsToTxnTopicResult]:
-    places = [(topic.name, index) for topic in asked.topics for index in topic.partitions]
-    unknown = {place for place in places if broker.image.partition(*place) is None}
+    partitions = [(topic.name, index) for topic in asked.topics for index in topic.partitions]
+    unknown = {partition for partition in partitions if broker.image.partition(*partition) is None}
     if unknown:
         errors = {
-            place: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if place in unknown else ErrorCode.OPERATION_NOT_ATTEMPTED
-            for place in places
+            partition: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+            if partition in unknown
+            else ErrorCode.OPERATION_NOT_ATTEMPTED
+            for partition in partitions
         }
     else:
-        errors = _errors(broker, asked, places, version)
+        errors = _errors(broker, asked, partitions, version)
     return _results(asked.topics, errors)
 
 
 def _errors(
-    broker: Services, asked: AddPartitionsToTxnTransaction, places: Sequence[Place], version: int
-) -> dict[Place, ErrorCode]:
+    broker: Services, asked: AddPartitionsToTxnTransaction, partitions: Sequence[TopicPartition], version: int
+) -> dict[TopicPartition, ErrorCode]:
     transactions = broker.transactions
     found = transactions.check(asked.transactional_id, asked.producer_id, asked.producer_epoch)
     if isinstance(found, ErrorCode):
         if found is ErrorCode.PRODUCER_FENCED and version < FENCED_SINCE:
             found = ErrorCode.INVALID_PRODUCER_EPOCH
-        return dict.fromkeys(places, found)
+        return dict.fromkeys(partitions, found)
     if asked.verify_only:
         known = found.open_in
-        return {place: ErrorCode.NONE if place in known else ErrorCode.TRANSACTION_ABORTABLE for place in places}
-    return dict.fromkeys(places, transactions.add(found, places, new_epochs=version >= _BY_BROKERS))
+        return {
+            partition: ErrorCode.NONE if partition in known else ErrorCode.TRANSACTION_ABORTABLE
+            for partition in partitions
+        }
+    return dict.fromkeys(partitions, transactions.add(found, partitions, new_epochs=version >= _BY_BROKERS))
 
 
 def _results(
-    topics: Sequence[AddPartitionsToTxnTopic], errors: dict[Place, ErrorCode]
+    topics: Sequence[AddPartitionsToTxnTopic], errors: dict[TopicPartition, ErrorCode]
 ) -> list[AddPartitionsToTxnTopicResult]:
     return [
         AddPartitionsToTxnTopicResult(

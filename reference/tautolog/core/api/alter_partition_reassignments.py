@@ -6,7 +6,7 @@ If a request names a partition twice, the last entry counts. More than 10,000 en
 from __future__ import annotations
 
 from tautolog.core.controller.creation import MAX_RECORDS, TOO_MANY_RECORDS, Refusal
-from tautolog.core.controller.partitions import Place
+from tautolog.core.controller.partitions import TopicAndIndex
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -31,22 +31,22 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         broker.controller.answer(request.token, AlterPartitionReassignmentsResponse(0, resize, *TOO_MANY_RECORDS))
         return
     found = [
-        [(_place(broker, topic.name, one.partition_index), one) for one in topic.partitions] for topic in body.topics
+        [(_find(broker, topic.name, one.partition_index), one) for one in topic.partitions] for topic in body.topics
     ]
-    targets = {place: one.replicas for own in found for place, one in own if not isinstance(place, Refusal)}
+    targets = {partition: one.replicas for own in found for partition, one in own if not isinstance(partition, Refusal)}
     outcomes = broker.partitions.reassign(targets, resize=resize)
     responses = []
     for topic, own in zip(body.topics, found, strict=True):
         answers = []
-        for place, one in own:
-            error, text = place if isinstance(place, Refusal) else outcomes[place] or (ErrorCode.NONE, None)
+        for partition, one in own:
+            error, text = partition if isinstance(partition, Refusal) else outcomes[partition] or (ErrorCode.NONE, None)
             answers.append(ReassignablePartitionResponse(one.partition_index, error, text))
         responses.append(ReassignableTopicResponse(topic.name, answers))
     answer = AlterPartitionReassignmentsResponse(0, resize, error_message=None, responses=responses)
     broker.controller.answer(request.token, answer)
 
 
-def _place(broker: Services, name: str, index: int) -> Place | Refusal:
+def _find(broker: Services, name: str, index: int) -> TopicAndIndex | Refusal:
     """The messages shorten the name, because the answer has one for each partition."""
     topic = broker.controller.image.topics.get(name)
     if topic is None or not 0 <= index < len(topic.partitions):

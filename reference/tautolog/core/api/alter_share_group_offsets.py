@@ -8,7 +8,6 @@ from __future__ import annotations
 from typing import cast
 
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.epoch_member import Place
 from tautolog.core.groups.share.states import Errors
 from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.messages.alter_share_group_offsets import (
@@ -20,6 +19,7 @@ from tautolog.core.messages.alter_share_group_offsets import (
 from tautolog.core.metadata import features
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.core.topic_partition import TopicIdPartition
 
 KEY = 91
 VERSIONS = (0, 0)
@@ -32,8 +32,8 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         broker.reply(request.token, AlterShareGroupOffsetsResponse(0, ErrorCode.UNSUPPORTED_VERSION, text))
         return
     responses = []
-    starts: dict[Place, int] = {}
-    results: dict[Place, AlterShareGroupOffsetsResponsePartition] = {}
+    starts: dict[TopicIdPartition, int] = {}
+    results: dict[TopicIdPartition, AlterShareGroupOffsetsResponsePartition] = {}
     for topic in body.topics:
         known = broker.image.topics.get(topic.topic_name)
         answer = AlterShareGroupOffsetsResponseTopic(topic.topic_name, ZERO_UUID if known is None else known.topic_id)
@@ -45,13 +45,13 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
                 result.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
                 result.error_message = "This server does not host this topic-partition."
             else:
-                place = known.topic_id, part.partition_index
-                starts[place], results[place] = part.start_offset, result
+                partition = known.topic_id, part.partition_index
+                starts[partition], results[partition] = part.start_offset, result
 
     def altered(errors: Errors) -> None:
-        for place, error in errors.items():
-            results[place].error_code = error
-            results[place].error_message = "The start offset cannot be stored." if error else None
+        for partition, error in errors.items():
+            results[partition].error_code = error
+            results[partition].error_message = "The start offset cannot be stored." if error else None
         response = AlterShareGroupOffsetsResponse(responses=responses)
         broker.groups.journal.reply([body.group_id], request.token, response)
 

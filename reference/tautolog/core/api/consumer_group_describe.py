@@ -10,7 +10,7 @@ from typing import Any
 
 from tautolog.core.api._described import answer_groups
 from tautolog.core.groups.consumer.group import ConsumerGroup
-from tautolog.core.groups.epoch_member import Place, by_topic
+from tautolog.core.groups.epoch_member import by_topic
 from tautolog.core.messages.consumer_group_describe import (
     Assignment,
     ConsumerGroupDescribeResponse,
@@ -20,6 +20,7 @@ from tautolog.core.messages.consumer_group_describe import (
 )
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.core.topic_partition import TopicIdPartition
 
 KEY = 69
 VERSIONS = (0, 1)
@@ -64,7 +65,7 @@ def _member(broker: Services, group: ConsumerGroup, member_id: str) -> Member:
     )
 
 
-def _assignment(broker: Services, places: Iterable[Place]) -> Assignment:
+def _assignment(broker: Services, partitions: Iterable[TopicIdPartition]) -> Assignment:
     """Return partitions by topic, without deleted topics."""
-    topics, by_id = by_topic(places).items(), broker.image.by_id
+    topics, by_id = by_topic(partitions).items(), broker.image.by_id
     return Assignment([TopicPartitions(key, by_id[key].name, parts) for key, parts in topics if key in by_id])

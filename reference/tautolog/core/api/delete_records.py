@@ -76,7 +76,7 @@ def _answer(
 ) -> DeleteRecordsResponse | None:
     body = request.body
     assert isinstance(body, DeleteRecordsRequest)
-    waiting = [place for place in deleted if not _deleted(*place)]
+    waiting = [topic_partition for topic_partition in deleted if not _deleted(*topic_partition)]
     if not waiting:
         return response
     parts = [result for _, _, result in waiting]
@@ -88,8 +88,8 @@ def _answer(
             pending.done(result)
         return done
 
-    for place in waiting:
-        place[0].deletions.append(partial(look, *place))
+    for topic_partition in waiting:
+        topic_partition[0].deletions.append(partial(look, *topic_partition))
     return None
 
 

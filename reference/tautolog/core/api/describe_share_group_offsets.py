@@ -12,7 +12,7 @@ from typing import cast
 
 from tautolog.core.api._repeats import Level, once, too_often
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.epoch_member import Place, by_topic
+from tautolog.core.groups.epoch_member import by_topic
 from tautolog.core.groups.share.offsets import Start, Starts
 from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.messages.describe_share_group_offsets import (
@@ -26,6 +26,7 @@ from tautolog.core.messages.describe_share_group_offsets import (
 from tautolog.core.metadata import features
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.core.topic_partition import TopicIdPartition
 
 KEY = 90
 VERSIONS = (0, 1)
@@ -63,8 +64,8 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
             continue
         topics = _topics(broker, group)
         ids = {name: topic.topic_id for name in topics if (topic := broker.image.topics.get(name)) is not None}
-        places = [(topic_id, index) for name, topic_id in ids.items() for index in topics[name]]
-        broker.groups.share_offsets.describe(group.group_id, places, partial(found, number, topics))
+        partitions = [(topic_id, index) for name, topic_id in ids.items() for index in topics[name]]
+        broker.groups.share_offsets.describe(group.group_id, partitions, partial(found, number, topics))
 
 
 def _topics(broker: Services, wanted: DescribeShareGroupOffsetsRequestGroup) -> dict[str, list[int]]:
@@ -90,8 +91,8 @@ def _described(
     return answers
 
 
-def _partition(place: Place, starts: Starts) -> DescribeShareGroupOffsetsResponsePartition:
-    start = starts.get(place, Start())
+def _partition(partition: TopicIdPartition, starts: Starts) -> DescribeShareGroupOffsetsResponsePartition:
+    start = starts.get(partition, Start())
     return DescribeShareGroupOffsetsResponsePartition(
-        place[1], start.offset, start.leader_epoch, start.lag, start.error
+        partition[1], start.offset, start.leader_epoch, start.lag, start.error
     )

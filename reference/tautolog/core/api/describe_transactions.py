@@ -40,7 +40,7 @@ def _describe(broker: Services, name: str) -> TransactionState:
         found.producer_id,
         found.epoch,
         [
-            TopicData(topic, [index for _, index in places])
-            for topic, places in groupby(sorted(found.partitions), itemgetter(0))
+            TopicData(topic, [index for _, index in partitions])
+            for topic, partitions in groupby(sorted(found.partitions), itemgetter(0))
         ],
     )

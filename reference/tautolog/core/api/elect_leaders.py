@@ -6,7 +6,7 @@ A request that names more than 10,000 partitions is refused with POLICY_VIOLATIO
 from __future__ import annotations
 
 from tautolog.core.controller.creation import MAX_RECORDS, TOO_MANY_RECORDS, Refusal
-from tautolog.core.controller.partitions import PREFERRED, UNCLEAN, Place
+from tautolog.core.controller.partitions import PREFERRED, UNCLEAN, TopicAndIndex
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.elect_leaders import (
     ElectLeadersRequest,
@@ -40,7 +40,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         refused = Refusal(ErrorCode.INVALID_REQUEST, f"There is no election type {kind}")
     if too_many and request.version >= 1:  # version 0 has no error code for the whole request
         asked = []
-    found = [[refused or _place(broker, name, index) for index in indexes] for name, indexes in asked]
+    found = [[refused or _find(broker, name, index) for index in indexes] for name, indexes in asked]
     outcomes = broker.partitions.elect((one for own in found for one in own if not isinstance(one, Refusal)), kind)
     results = []
     for (name, indexes), own in zip(asked, found, strict=True):
@@ -55,7 +55,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
     broker.controller.answer(request.token, ElectLeadersResponse(0, (refused or ELECTED).error, results))
 
 
-def _place(broker: Services, name: str, index: int) -> Place | Refusal:
+def _find(broker: Services, name: str, index: int) -> TopicAndIndex | Refusal:
     """The messages shorten the name, because the answer has one for each partition."""
     topic = broker.controller.image.topics.get(name)
     if topic is None:

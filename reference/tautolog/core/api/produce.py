@@ -201,7 +201,9 @@ def _store(
                     outside.setdefault((name, data.index), ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
             answers.append(_answer(data.index, appended))
         topics.append(TopicProduceResponse(topic.name, topic.topic_id, answers))
-        late += [(partition, end_offset, answers[place]) for partition, end_offset, place in uncommitted]
+        late += [
+            (partition, end_offset, answers[topic_partition]) for partition, end_offset, topic_partition in uncommitted
+        ]
         uncommitted.clear()
     return topics, late, touched, refused
 

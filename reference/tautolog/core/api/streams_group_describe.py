@@ -10,7 +10,6 @@ from collections.abc import Collection, Iterable
 from typing import Any, cast
 
 from tautolog.core.api._described import answer_groups
-from tautolog.core.groups.epoch_member import Place
 from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, by_subtopology
 from tautolog.core.messages import streams_group_heartbeat as sent
@@ -30,6 +29,7 @@ from tautolog.core.messages.streams_group_describe import (
 )
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.core.topic_partition import TopicIdPartition
 
 KEY = 89
 VERSIONS = (0, 1)
@@ -112,5 +112,5 @@ def _offsets(offsets: Iterable[sent.TaskOffset]) -> list[TaskOffset]:
     return [TaskOffset(*row) for row in sorted((one.subtopology_id, one.partition, one.offset) for one in offsets)]
 
 
-def _assignment(places: Collection[Place]) -> Assignment:
-    return Assignment(*([TaskIds(*ids) for ids in by_subtopology(places, role)] for role in (ACTIVE, STANDBY)))
+def _assignment(tasks: Collection[TopicIdPartition]) -> Assignment:
+    return Assignment(*([TaskIds(*ids) for ids in by_subtopology(tasks, role)] for role in (ACTIVE, STANDBY)))

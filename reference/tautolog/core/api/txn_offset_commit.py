@@ -24,7 +24,7 @@ from tautolog.core.messages.txn_offset_commit import (
 from tautolog.core.metadata.image import Topic
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
-from tautolog.core.transactions.transaction import Place
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.core.transactions.verification import Errors, Question
 
 KEY = 28
@@ -50,11 +50,13 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:
         return
     if broker.verification.waits(body.producer_id, partial(handle, broker, peer, request)):
         return
-    place = partition.topic, partition.index
+    topic_partition = partition.topic, partition.index
 
     def verified(errors: Errors) -> None:
         error = (
-            _for_client(errors[place], request.version) if place in errors else _refusal(broker, body, request.version)
+            _for_client(errors[topic_partition], request.version)
+            if topic_partition in errors
+            else _refusal(broker, body, request.version)
         )
         answer = _answer(broker, request, error)
         broker.groups.journal.reply([body.group_id], request.token, answer)
@@ -63,7 +65,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:
         verified({})
     else:
         adds = request.version >= _ADDS_SINCE
-        question = Question(body.transactional_id, body.producer_id, body.producer_epoch, [place], adds)
+        question = Question(body.transactional_id, body.producer_id, body.producer_epoch, [topic_partition], adds)
         broker.verification.ask(question, verified)
 
 
@@ -75,7 +77,7 @@ def _refusal(broker: Services, body: TxnOffsetCommitRequest, version: int) -> Er
     """Return whether this member may commit. Old clients do not name the member."""
     if body.generation_id_or_member_epoch == _ANY_GENERATION and not body.member_id:
         return broker.groups.journal.check(body.group_id)
-    places = [
+    partitions = [
         (known.topic_id, part.partition_index)
         for topic in body.topics
         if (known := _find(broker, topic)) is not None
@@ -83,7 +85,7 @@ def _refusal(broker: Services, body: TxnOffsetCommitRequest, version: int) -> Er
     ]
     like = SENDS_EPOCHS if version >= _IDS_SINCE else OF_TRANSACTION
     return broker.groups.offsets.check_commit(
-        like, body.group_id, body.generation_id_or_member_epoch, body.member_id, body.group_instance_id, places
+        like, body.group_id, body.generation_id_or_member_epoch, body.member_id, body.group_instance_id, partitions
     )
 
 
@@ -92,7 +94,7 @@ def _answer(broker: Services, request: Request, error: ErrorCode) -> TxnOffsetCo
     body = cast("TxnOffsetCommitRequest", request.body)
     offsets = broker.groups.offsets
     response = TxnOffsetCommitResponse()
-    commits: dict[Place, CommittedOffset] = {}
+    commits: dict[TopicPartition, CommittedOffset] = {}
     results: list[TxnOffsetCommitResponsePartition] = []
     for topic in body.topics:
         answer = TxnOffsetCommitResponseTopic(topic.name, topic.topic_id)

@@ -48,7 +48,7 @@ AT_ONCE: Final = 1000
 """The most preferred leaders that the periodic election elects in one step, as in Kafka."""
 NEXT_MS: Final = 100
 
-Place: TypeAlias = tuple[Topic, int]
+TopicAndIndex: TypeAlias = tuple[Topic, int]
 _Decision: TypeAlias = PartitionChangeRecord | Refusal | None
 
 
@@ -93,11 +93,14 @@ class Partitions:
         if self._controller.write(changes) is None and len(changes) == AT_ONCE:
             self._balance_after(NEXT_MS)
 
-    def _write(self, decisions: Mapping[Place, _Decision]) -> dict[Place, Refusal | None]:
+    def _write(self, decisions: Mapping[TopicAndIndex, _Decision]) -> dict[TopicAndIndex, Refusal | None]:
         """Write all changes, and return for each partition why it was not changed."""
         changes = [one for one in decisions.values() if isinstance(one, PartitionChangeRecord)]
         failure = self._controller.write_in_batches(changes)
-        return {place: failure if isinstance(one, PartitionChangeRecord) else one for place, one in decisions.items()}
+        return {
+            partition: failure if isinstance(one, PartitionChangeRecord) else one
+            for partition, one in decisions.items()
+        }
 
     # in-sync sets
 
@@ -107,7 +110,7 @@ class Partitions:
         if broker is None or broker.epoch != body.broker_epoch:
             return AlterPartitionResponse(0, ErrorCode.STALE_BROKER_EPOCH)
         by_id, rules = self._controller.image.by_id, cache(self._brokers.rules)
-        decisions: dict[Place, _Decision] = {}
+        decisions: dict[TopicAndIndex, _Decision] = {}
 
         def decide(topic: Topic | None, data: AlterPartitionRequestPartitionData) -> ErrorCode:
             index = data.partition_index
@@ -175,18 +178,25 @@ class Partitions:
 
     # elections
 
-    def elect(self, places: Iterable[Place], kind: int) -> dict[Place, Refusal | None]:
+    def elect(self, partitions: Iterable[TopicAndIndex], kind: int) -> dict[TopicAndIndex, Refusal | None]:
         """Handle ElectLeaders: preferred elections, or unclean elections for partitions without a leader."""
         rules = cache(partial(self._brokers.rules, prefer_first=kind == PREFERRED))
-        return self._write({place: _elected(*place, kind, rules(place[0])) for place in dict.fromkeys(places)})
+        return self._write(
+            {partition: _elected(*partition, kind, rules(partition[0])) for partition in dict.fromkeys(partitions)}
+        )
 
     # reassignment
 
-    def reassign(self, targets: Mapping[Place, Sequence[int] | None], *, resize: bool) -> dict[Place, Refusal | None]:
+    def reassign(
+        self, targets: Mapping[TopicAndIndex, Sequence[int] | None], *, resize: bool
+    ) -> dict[TopicAndIndex, Refusal | None]:
         """Start to move partitions to other replicas. None cancels a move. Without `resize`, their number must stay."""
         rules = cache(self._brokers.rules)
         return self._write(
-            {place: self._reassign(*place, target, rules(place[0]), resize=resize) for place, target in targets.items()}
+            {
+                partition: self._reassign(*partition, target, rules(partition[0]), resize=resize)
+                for partition, target in targets.items()
+            }
         )
 
     def _reassign(
@@ -236,10 +246,12 @@ def _accepted(
     )
 
 
-def _altered(place: Place, failures: Mapping[Place, Refusal | None]) -> AlterPartitionResponsePartitionData:
+def _altered(
+    partition: TopicAndIndex, failures: Mapping[TopicAndIndex, Refusal | None]
+) -> AlterPartitionResponsePartitionData:
     """The answer to an accepted proposal, after the write."""
-    topic, index = place
-    failure, state = failures[place], topic.partitions[index]
+    topic, index = partition
+    failure, state = failures[partition], topic.partitions[index]
     if failure is not None:
         return AlterPartitionResponsePartitionData(index, failure.error)
     return AlterPartitionResponsePartitionData(

@@ -14,7 +14,8 @@ from collections.abc import Callable, Collection, Mapping
 from itertools import islice
 from typing import Final, TypeAlias
 
-from tautolog.core.groups.epoch_member import Place, by_topic
+from tautolog.core.groups.epoch_member import by_topic
+from tautolog.core.topic_partition import TopicIdPartition
 
 Readers: TypeAlias = Mapping[str, frozenset[bytes]]
 """The topics that each member reads, by id. The order of the members is important for `assign_ranges`."""
@@ -22,7 +23,7 @@ Readers: TypeAlias = Mapping[str, frozenset[bytes]]
 Sizes: TypeAlias = Mapping[bytes, int]
 """The number of partitions of each topic."""
 
-Target: TypeAlias = Mapping[str, frozenset[Place]]
+Target: TypeAlias = Mapping[str, frozenset[TopicIdPartition]]
 """The partitions of each member."""
 
 
@@ -39,17 +40,17 @@ def assign_ranges(readers: Readers, sizes: Sizes, before: Target) -> Target:  # 
     """Divide the partitions of each topic into ranges. The first members get one partition more.
 
     >>> ids = {"a": frozenset([b"t"]), "b": frozenset([b"t"])}
-    >>> {member: sorted(places) for member, places in assign_ranges(ids, {b"t": 3}, {}).items()}
+    >>> {member: sorted(partitions) for member, partitions in assign_ranges(ids, {b"t": 3}, {}).items()}
     {'a': [(b't', 0), (b't', 1)], 'b': [(b't', 2)]}
     """
-    target: dict[str, list[Place]] = {member: [] for member in readers}
+    target: dict[str, list[TopicIdPartition]] = {member: [] for member in readers}
     for topic, members in _by_topic(readers).items():
         size = sizes.get(topic, 0)
         indexes = iter(range(size))
         for number, member in enumerate(members):
             share = size // len(members) + (number < size % len(members))
             target[member] += [(topic, index) for index in islice(indexes, share)]
-    return {member: frozenset(places) for member, places in target.items()}
+    return {member: frozenset(partitions) for member, partitions in target.items()}
 
 
 def assign_evenly(readers: Readers, sizes: Sizes, before: Target) -> Target:
@@ -57,7 +58,7 @@ def assign_evenly(readers: Readers, sizes: Sizes, before: Target) -> Target:
 
     >>> ids = {"a": frozenset([b"t"]), "b": frozenset([b"t"])}
     >>> target = assign_evenly(ids, {b"t": 4}, {"a": frozenset((b"t", index) for index in range(4))})
-    >>> {member: sorted(places) for member, places in target.items()}
+    >>> {member: sorted(partitions) for member, partitions in target.items()}
     {'a': [(b't', 0), (b't', 1)], 'b': [(b't', 2), (b't', 3)]}
     """
     readers = dict(sorted(readers.items()))
@@ -71,20 +72,22 @@ def _same_topics(readers: Readers, sizes: Sizes, before: Target) -> Target:
     topics = next(iter(readers.values()))
     free = {(topic, index): None for topic in sorted(topics & sizes.keys()) for index in range(sizes[topic])}
     share, larger = divmod(len(free), len(readers))
-    target: dict[str, list[Place]] = {}
+    target: dict[str, list[TopicIdPartition]] = {}
     for member in readers:
-        kept = sorted(place for place in before.get(member, ()) if place in free)
+        kept = sorted(partition for partition in before.get(member, ()) if partition in free)
         keeps_more = larger > 0 and len(kept) > share
         larger -= keeps_more
         target[member] = kept[: share + keeps_more]
-        for place in target[member]:
-            del free[place]
+        for partition in target[member]:
+            del free[partition]
     rest = iter(free)
-    for places in target.values():
-        places.extend(islice(rest, max(share - len(places), 0)))
-    for places, place in zip([places for places in target.values() if len(places) == share], rest, strict=False):
-        places.append(place)
-    return {member: frozenset(places) for member, places in target.items()}
+    for partitions in target.values():
+        partitions.extend(islice(rest, max(share - len(partitions), 0)))
+    for partitions, partition in zip(
+        [partitions for partitions in target.values() if len(partitions) == share], rest, strict=False
+    ):
+        partitions.append(partition)
+    return {member: frozenset(partitions) for member, partitions in target.items()}
 
 
 def _different_topics(readers: Readers, sizes: Sizes, before: Target) -> Target:
@@ -92,7 +95,7 @@ def _different_topics(readers: Readers, sizes: Sizes, before: Target) -> Target:
     able = {topic: members for topic, members in _by_topic(readers).items() if topic in sizes}
     held: dict[bytes, dict[str, list[int]]] = {topic: {member: [] for member in able[topic]} for topic in able}
     loads = dict.fromkeys(readers, 0)
-    taken: set[Place] = set()  # after a crash between two batches, `before` can have a partition twice
+    taken: set[TopicIdPartition] = set()  # after a crash between two batches, `before` can have a partition twice
     for member, topics in readers.items():
         for topic, index in sorted(before.get(member, ())):
             if topic in topics and 0 <= index < sizes.get(topic, 0) and (topic, index) not in taken:
@@ -110,11 +113,11 @@ def _different_topics(readers: Readers, sizes: Sizes, before: Target) -> Target:
                 heapq.heapreplace(queue, (loads[member], member))
     while sum(_level(here, loads) for here in held.values()):
         pass
-    target: dict[str, list[Place]] = {member: [] for member in readers}
+    target: dict[str, list[TopicIdPartition]] = {member: [] for member in readers}
     for topic, here in held.items():
         for member, indexes in here.items():
             target[member] += [(topic, index) for index in indexes]
-    return {member: frozenset(places) for member, places in target.items()}
+    return {member: frozenset(partitions) for member, partitions in target.items()}
 
 
 def _level(here: dict[str, list[int]], loads: dict[str, int]) -> int:
@@ -140,22 +143,22 @@ def _level(here: dict[str, list[int]], loads: dict[str, int]) -> int:
     return moved
 
 
-def assign_shared(readers: Readers, places: Collection[Place], before: Target) -> Target:
+def assign_shared(readers: Readers, partitions: Collection[TopicIdPartition], before: Target) -> Target:
     """Give each partition to the same number of members, and each member the same number of partitions, plus or minus one.
 
     If the members read different topics, this applies to each topic. Move as few partitions as possible.
 
     >>> readers = dict.fromkeys("abc", frozenset([b"t"]))
     >>> target = assign_shared(readers, [(b"t", 0), (b"t", 1)], {})
-    >>> {member: sorted(places) for member, places in target.items()}
+    >>> {member: sorted(partitions) for member, partitions in target.items()}
     {'a': [(b't', 0), (b't', 1)], 'b': [(b't', 0)], 'c': [(b't', 1)]}
     """
-    target: dict[str, set[Place]] = {member: set() for member in readers}
+    target: dict[str, set[TopicIdPartition]] = {member: set() for member in readers}
     if len(set(readers.values())) == 1:
         topics = next(iter(readers.values()))
-        _share(list(readers), sorted(place for place in places if place[0] in topics), before, target)
+        _share(list(readers), sorted(partition for partition in partitions if partition[0] in topics), before, target)
     else:
-        indexes = by_topic(places)
+        indexes = by_topic(partitions)
         had = {member: by_topic(before.get(member, ())) for member in readers}
         for topic, members in _by_topic(readers).items():
             here = {member: frozenset((topic, index) for index in had[member].get(topic, ())) for member in members}
@@ -163,35 +166,37 @@ def assign_shared(readers: Readers, places: Collection[Place], before: Target) -
     return {member: frozenset(given) for member, given in target.items()}
 
 
-def _share(members: list[str], places: list[Place], before: Target, target: dict[str, set[Place]]) -> None:
+def _share(
+    members: list[str], partitions: list[TopicIdPartition], before: Target, target: dict[str, set[TopicIdPartition]]
+) -> None:
     """Add these partitions to the target of these members, which can read all of them."""
-    if not members or not places:
+    if not members or not partitions:
         return
-    holders = -(-len(members) // len(places))  # the members of each partition
-    share, larger = divmod(holders * len(places), len(members))
-    held = dict.fromkeys(places, 0)
-    given: dict[str, set[Place]] = {}
+    holders = -(-len(members) // len(partitions))  # the members of each partition
+    share, larger = divmod(holders * len(partitions), len(members))
+    held = dict.fromkeys(partitions, 0)
+    given: dict[str, set[TopicIdPartition]] = {}
     for member in members:
-        kept = sorted(place for place in before.get(member, ()) if held.get(place, holders) < holders)
+        kept = sorted(partition for partition in before.get(member, ()) if held.get(partition, holders) < holders)
         keeps_more = larger > 0 and len(kept) > share
         larger -= keeps_more
         given[member] = set(kept[: share + keeps_more])
-        for place in given[member]:
-            held[place] += 1
-    queue = [(count, place) for place, count in held.items() if count < holders]
+        for partition in given[member]:
+            held[partition] += 1
+    queue = [(count, partition) for partition, count in held.items() if count < holders]
     heapq.heapify(queue)
     for member, own in given.items():
         gets_more = larger > 0 and len(own) <= share
         larger -= gets_more
         passed = []
         while queue and len(own) < share + gets_more:
-            count, place = heapq.heappop(queue)
-            if place in own:
-                passed.append((count, place))
+            count, partition = heapq.heappop(queue)
+            if partition in own:
+                passed.append((count, partition))
                 continue
-            own.add(place)
+            own.add(partition)
             if count + 1 < holders:
-                heapq.heappush(queue, (count + 1, place))
+                heapq.heappush(queue, (count + 1, partition))
         for item in passed:
             heapq.heappush(queue, item)
         target[member] |= own

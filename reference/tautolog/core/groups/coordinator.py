@@ -24,7 +24,7 @@ from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.group import Group
 from tautolog.core.groups.heartbeat_steps import HeartbeatSteps
 from tautolog.core.groups.loading import Loading
-from tautolog.core.groups.offsets import Offsets, Position
+from tautolog.core.groups.offsets import Offsets
 from tautolog.core.groups.records import OffsetKey, group_key
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.share.heartbeats import ShareHeartbeats
@@ -41,6 +41,7 @@ from tautolog.core.share.states import States
 from tautolog.core.situations import Situation
 from tautolog.core.slices import ENTRY, RECORD, Job, Work
 from tautolog.core.topic_creation import TopicCreation
+from tautolog.core.topic_partition import TopicPartition
 
 
 class GroupCoordinator:
@@ -180,7 +181,7 @@ class GroupCoordinator:
         if not group.is_empty():
             return ErrorCode.NON_EMPTY_GROUP
 
-        def all_of_them(current: Group, positions: list[Position]) -> list[Position]:
+        def all_of_them(current: Group, positions: list[TopicPartition]) -> list[TopicPartition]:
             return positions if current is group else []
 
         self.journal.busy.add(group_id)

@@ -16,11 +16,12 @@ from functools import partial
 from typing import ClassVar, Protocol
 
 from tautolog.core.groups.consumer.records import ConsumerKey, Kind
-from tautolog.core.groups.epoch_member import Assignment, Place, Subscription
+from tautolog.core.groups.epoch_member import Assignment, Subscription
 from tautolog.core.groups.group import LAST_EPOCH, Group
 from tautolog.core.messages._base import Buffer
 from tautolog.core.protections import Protection
 from tautolog.core.records.record import Pair
+from tautolog.core.topic_partition import TopicIdPartition
 
 
 class Records(Protocol):
@@ -35,7 +36,7 @@ class Records(Protocol):
     def assignment_epoch_record(self, group_id: str, epoch: int, wall_ms: int, /) -> Pair:
         """The assignment epoch."""
 
-    def target_record(self, group_id: str, member_id: str, places: Iterable[Place] | None, /) -> Pair:
+    def target_record(self, group_id: str, member_id: str, partitions: Iterable[TopicIdPartition] | None, /) -> Pair:
         """The target assignment of a member, or a tombstone."""
 
     def assignment_record(self, group_id: str, member_id: str, current: Assignment | None, /) -> Pair:
@@ -53,7 +54,7 @@ class Records(Protocol):
     def read_member(self, raw: Buffer, /) -> Subscription:
         """Decode a member."""
 
-    def read_target(self, raw: Buffer, /) -> frozenset[Place]:
+    def read_target(self, raw: Buffer, /) -> frozenset[TopicIdPartition]:
         """Decode a target assignment."""
 
     def read_assignment(self, raw: Buffer, /) -> Assignment:
@@ -93,7 +94,7 @@ class EpochGroup(Group):
         self.topics: Counter[str] = Counter()
         """The number of members that name each topic."""
         self.assignments: dict[str, Assignment] = {}
-        self.targets: dict[str, frozenset[Place]] = {}
+        self.targets: dict[str, frozenset[TopicIdPartition]] = {}
         self.unwritten: list[Pair] = []
         self._undo: list[Callable[[], None]] = []
         self._owed = 0  # the first records in `unwritten` are those of `repair`, and are never undone
@@ -140,14 +141,14 @@ class EpochGroup(Group):
         """Count a member that comes or goes, so that no heartbeat must look at all members."""
         count(self.topics, member.topics, step)
 
-    def set_target(self, member_id: str, places: frozenset[Place] | None) -> None:
+    def set_target(self, member_id: str, partitions: frozenset[TopicIdPartition] | None) -> None:
         """Change the target assignment of one member."""
         self._changing(partial(self.set_target, member_id, self.targets.get(member_id)))
-        if places is None:
+        if partitions is None:
             self.targets.pop(member_id, None)
         else:
-            self.targets[member_id] = places
-        self.unwritten.append(self.records.target_record(self.group_id, member_id, places))
+            self.targets[member_id] = partitions
+        self.unwritten.append(self.records.target_record(self.group_id, member_id, partitions))
 
     def set_assignment_epoch(self, epoch: int, wall_ms: int) -> None:
         """The target assignment is now the one for this group epoch."""

@@ -7,18 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from enum import IntEnum
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from tautolog.core.groups.classic.members import Protocols
-
-Place: TypeAlias = tuple[bytes, int]
-"""A topic id and one of its partitions."""
+from tautolog.core.topic_partition import TopicIdPartition
 
 
-def by_topic(places: Iterable[Place]) -> dict[bytes, list[int]]:
+def by_topic(partitions: Iterable[TopicIdPartition]) -> dict[bytes, list[int]]:
     """Return partitions by topic, both in order."""
     topics: dict[bytes, list[int]] = {}
-    for topic_id, index in sorted(places):
+    for topic_id, index in sorted(partitions):
         topics.setdefault(topic_id, []).append(index)
     return topics
 
@@ -85,8 +83,8 @@ class Assignment(NamedTuple):
     epoch: int = 0
     previous_epoch: int = 0
     state: MemberState = MemberState.STABLE
-    assigned: Mapping[Place, int] = {}
-    revoking: Mapping[Place, int] = {}
+    assigned: Mapping[TopicIdPartition, int] = {}
+    revoking: Mapping[TopicIdPartition, int] = {}
 
 
 NOTHING: Final = Assignment()

@@ -17,8 +17,9 @@ from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 
 from tautolog.core.groups.epoch_group import EpochGroup
-from tautolog.core.groups.epoch_member import NOTHING, Assignment, MemberState, Place, Subscription
+from tautolog.core.groups.epoch_member import NOTHING, Assignment, MemberState, Subscription
 from tautolog.core.protections import Protection
+from tautolog.core.topic_partition import TopicIdPartition
 
 
 class ExclusiveGroup(EpochGroup):
@@ -30,7 +31,7 @@ class ExclusiveGroup(EpochGroup):
         super().__init__(group_id, without)
         self.static: dict[str, str] = {}
         """Instance id to member id."""
-        self.in_use: dict[Place, str] = {}
+        self.in_use: dict[TopicIdPartition, str] = {}
         """The member that has each partition or has not revoked it yet."""
 
     # -- questions
@@ -50,7 +51,7 @@ class ExclusiveGroup(EpochGroup):
         """See `Group.offsets_can_expire`."""
         return True
 
-    def may_commit(self, member_id: str, epoch: int, places: Iterable[Place]) -> bool:
+    def may_commit(self, member_id: str, epoch: int, partitions: Iterable[TopicIdPartition]) -> bool:
         """Return whether a member may commit offsets of these partitions (`accepted` in the model).
 
         It must have had them since the epoch in its request, or since an earlier one.
@@ -61,7 +62,8 @@ class ExclusiveGroup(EpochGroup):
         if Protection.KIP_1251_ASSIGNMENT_EPOCH in self.without:
             return epoch == current.epoch
         return 0 <= epoch <= current.epoch and all(
-            current.assigned.get(place, current.revoking.get(place, epoch + 1)) <= epoch for place in places
+            current.assigned.get(partition, current.revoking.get(partition, epoch + 1)) <= epoch
+            for partition in partitions
         )
 
     # -- changes
@@ -86,20 +88,22 @@ class ExclusiveGroup(EpochGroup):
         """See `EpochGroup.set_assignment`."""
         before = self.assignments.get(member_id)
         super().set_assignment(member_id, new)
-        has: Mapping[Place, int] = {} if new is None else {**new.assigned, **new.revoking}
+        has: Mapping[TopicIdPartition, int] = {} if new is None else {**new.assigned, **new.revoking}
         self.in_use.update(dict.fromkeys(has, member_id))
         if before is not None:
             released = (*before.assigned, *before.revoking)
             if Protection.KAFKA_16147_PARTITION_EPOCH not in self.without:
-                released = tuple(place for place in released if place not in has)
+                released = tuple(partition for partition in released if partition not in has)
             elif new is not None:
-                released = tuple(place for place in released if place not in has or place in before.revoking)
-            for place in released:
-                self.in_use.pop(place, None)
+                released = tuple(
+                    partition for partition in released if partition not in has or partition in before.revoking
+                )
+            for partition in released:
+                self.in_use.pop(partition, None)
 
     # -- reconciliation
 
-    def reconcile(self, member_id: str, owned: AbstractSet[Place] | None) -> None:
+    def reconcile(self, member_id: str, owned: AbstractSet[TopicIdPartition] | None) -> None:
         """Move a member one step towards its target, if this is possible now.
 
         `owned` are the partitions that the member still owns, or None if its request does not say this.
@@ -114,14 +118,22 @@ class ExclusiveGroup(EpochGroup):
             self.set_assignment(member_id, new)
 
     def _next(
-        self, member_id: str, current: Assignment, target: frozenset[Place], owned: AbstractSet[Place] | None
+        self,
+        member_id: str,
+        current: Assignment,
+        target: frozenset[TopicIdPartition],
+        owned: AbstractSet[TopicIdPartition] | None,
     ) -> Assignment:
-        kept = {place: epoch for place, epoch in current.assigned.items() if place in target}
-        lost = {place: epoch for place, epoch in current.assigned.items() if place not in target}
+        kept = {partition: epoch for partition, epoch in current.assigned.items() if partition in target}
+        lost = {partition: epoch for partition, epoch in current.assigned.items() if partition not in target}
         if lost and _owns_some(owned, lost):  # `request_revocation` in the model
             return Assignment(current.epoch, current.epoch, MemberState.UNREVOKED_PARTITIONS, kept, lost)
         # `advance_member_epoch` in the model
-        free = {place: self.assignment_epoch for place in sorted(target - kept.keys()) if self._free(place, member_id)}
+        free = {
+            partition: self.assignment_epoch
+            for partition in sorted(target - kept.keys())
+            if self._free(partition, member_id)
+        }
         complete = len(kept) + len(free) == len(target)
         state = MemberState.STABLE if complete else MemberState.UNRELEASED_PARTITIONS
         return Assignment(self.assignment_epoch, current.epoch, state, {**kept, **free})
@@ -129,11 +141,13 @@ class ExclusiveGroup(EpochGroup):
     def can_get_more(self, member_id: str) -> bool:
         """Return whether a partition that the member waits for is free now."""
         missing = self.targets.get(member_id, frozenset()) - self.assignments[member_id].assigned.keys()
-        return any(self._free(place, member_id) for place in missing)
+        return any(self._free(partition, member_id) for partition in missing)
 
-    def _free(self, place: Place, member_id: str) -> bool:
-        return self.in_use.get(place, member_id) == member_id or Protection.KIP_848_WITHHOLD_UNRELEASED in self.without
+    def _free(self, partition: TopicIdPartition, member_id: str) -> bool:
+        return (
+            self.in_use.get(partition, member_id) == member_id or Protection.KIP_848_WITHHOLD_UNRELEASED in self.without
+        )
 
 
-def _owns_some(owned: AbstractSet[Place] | None, places: Mapping[Place, int]) -> bool:
-    return owned is None or not owned.isdisjoint(places)
+def _owns_some(owned: AbstractSet[TopicIdPartition] | None, partitions: Mapping[TopicIdPartition, int]) -> bool:
+    return owned is None or not owned.isdisjoint(partitions)

@@ -11,15 +11,7 @@ from typing import TypeAlias, TypeVar
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.rebalances import Rebalances
-from tautolog.core.groups.epoch_member import (
-    LEFT,
-    LEFT_FOR_A_MOMENT,
-    NOTHING,
-    Assignment,
-    MemberState,
-    Place,
-    Subscription,
-)
+from tautolog.core.groups.epoch_member import LEFT, LEFT_FOR_A_MOMENT, NOTHING, Assignment, MemberState, Subscription
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.heartbeat_steps import JOINING, HeartbeatSteps, Refused
 from tautolog.core.groups.records import too_long
@@ -31,6 +23,7 @@ from tautolog.core.messages.consumer_group_heartbeat import (
 from tautolog.core.messages.streams_group_heartbeat import StreamsGroupHeartbeatRequest
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.runtime import Runtime
+from tautolog.core.topic_partition import TopicIdPartition
 
 G = TypeVar("G", bound=ExclusiveGroup)
 Heartbeat: TypeAlias = ConsumerGroupHeartbeatRequest | StreamsGroupHeartbeatRequest
@@ -56,7 +49,7 @@ class ExclusiveSteps(HeartbeatSteps[G]):
         group: G,
         member_id: str,
         body: Heartbeat,
-        owned: AbstractSet[Place] | None,
+        owned: AbstractSet[TopicIdPartition] | None,
         max_size: int,
     ) -> None:
         """Raise `Refused` unless the member may send this request. A static member that comes back gets its place."""
@@ -96,7 +89,7 @@ class ExclusiveSteps(HeartbeatSteps[G]):
         group.set_assignment(new_id, Assignment(assigned=current.assigned))
 
     def advance(
-        self, group: G, member_id: str, member: Subscription, owned: AbstractSet[Place] | None
+        self, group: G, member_id: str, member: Subscription, owned: AbstractSet[TopicIdPartition] | None
     ) -> tuple[Assignment, Assignment]:
         """Do the three steps for one member. Return its old and its new assignment. If it is `Refused`, nothing has changed."""
         before = group.assignments.get(member_id, NOTHING)

@@ -111,9 +111,9 @@ class HeartbeatSteps(ABC, Generic[G]):
             member_id: frozenset(topics[name].topic_id for name in group.topics_of(member) if name in topics)
             for member_id, member in sorted(group.members.items(), key=_order)
         }
-        for member_id, places in self._targets(group, readers).items():
-            if places != group.targets.get(member_id):
-                group.set_target(member_id, places)
+        for member_id, partitions in self._targets(group, readers).items():
+            if partitions != group.targets.get(member_id):
+                group.set_target(member_id, partitions)
         group.set_assignment_epoch(group.epoch, now_ms)
 
     def _assignor_configs(self, group: G) -> str:  # noqa: ARG002  # subclasses use it

@@ -17,7 +17,6 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.rebalances import Rebalances
-from tautolog.core.groups.epoch_member import Place
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import CONSUMER, CommittedOffset, Group
 from tautolog.core.groups.open_offsets import OpenOffsets
@@ -32,9 +31,7 @@ from tautolog.core.protections import Protection
 from tautolog.core.runtime import Runtime
 from tautolog.core.situations import Situation
 from tautolog.core.slices import ENTRY, RECORD, Work
-
-Position = tuple[str, int]
-"""A topic and one of its partitions."""
+from tautolog.core.topic_partition import TopicIdPartition, TopicPartition
 
 OF_TRANSACTION: Final = 0
 """The version of `check_commit` for TxnOffsetCommit 0-5."""
@@ -102,7 +99,7 @@ class Offsets:
         generation: int,
         member_id: str,
         instance_id: str | None,
-        places: Collection[Place],
+        partitions: Collection[TopicIdPartition],
     ) -> ErrorCode:
         """Return whether this member may commit offsets of these partitions.
 
@@ -127,17 +124,17 @@ class Offsets:
         if isinstance(group, ClassicGroup):
             return self._check_generation(group, generation, member_id, instance_id)
         assert isinstance(group, ExclusiveGroup)
-        return self._check_epoch(version, group, generation, member_id, places)
+        return self._check_epoch(version, group, generation, member_id, partitions)
 
     def _check_epoch(
-        self, version: int, group: ExclusiveGroup, epoch: int, member_id: str, places: Collection[Place]
+        self, version: int, group: ExclusiveGroup, epoch: int, member_id: str, partitions: Collection[TopicIdPartition]
     ) -> ErrorCode:
         if member_id not in group.members:
             return ErrorCode.UNKNOWN_MEMBER_ID
         classic = group.members[member_id].classic is not None
         if OF_TRANSACTION < version < SENDS_EPOCHS and not classic:
             return ErrorCode.UNSUPPORTED_VERSION
-        if group.may_commit(member_id, epoch, places):
+        if group.may_commit(member_id, epoch, partitions):
             return ErrorCode.NONE
         self._runtime.reached.add(Situation.OLD_GENERATION)
         return ErrorCode.ILLEGAL_GENERATION if classic or version == OF_TRANSACTION else ErrorCode.STALE_MEMBER_EPOCH
@@ -160,7 +157,7 @@ class Offsets:
         return ErrorCode.NONE
 
     def commit(
-        self, group_id: str, commits: dict[Position, CommittedOffset], producer: tuple[int, int] | None = None
+        self, group_id: str, commits: dict[TopicPartition, CommittedOffset], producer: tuple[int, int] | None = None
     ) -> ErrorCode:
         """Write all these offsets or none, and then change the group (`commit_offset` in the model).
 
@@ -269,7 +266,7 @@ class Offsets:
             return ErrorCode.NON_EMPTY_GROUP
         return ErrorCode.NONE
 
-    def delete(self, group_id: str, positions: list[Position]) -> ErrorCode:
+    def delete(self, group_id: str, positions: list[TopicPartition]) -> ErrorCode:
         """Delete these offsets. Call `check_delete` first."""
         group = self._groups[group_id]
         kept = [
@@ -286,13 +283,16 @@ class Offsets:
     def _remove_orphans(self, key: tuple[str, str]) -> Attempt:
         group_id, topic = key
 
-        def orphans(group: Group, positions: list[Position]) -> list[Position]:
+        def orphans(group: Group, positions: list[TopicPartition]) -> list[TopicPartition]:
             return [position for position in positions if self._is_orphan(group.offsets[topic][position[1]])]
 
         return self.remove(group_id, orphans, topic)
 
     def remove(
-        self, group_id: str, choose: Callable[[Group, list[Position]], list[Position]], only: str | None = None
+        self,
+        group_id: str,
+        choose: Callable[[Group, list[TopicPartition]], list[TopicPartition]],
+        only: str | None = None,
     ) -> Attempt:
         """Delete the offsets of a group that `choose` returns. It gets some at a time, of all topics or `only` of one."""
         group = self._groups.get(group_id)
@@ -309,7 +309,7 @@ class Offsets:
             yield ENTRY * len(some) + (RECORD + len(group_id) // 64) * len(chosen) + 5 * RECORD * bool(chosen)
         return ErrorCode.NONE
 
-    def _forget(self, group: Group, positions: list[Position]) -> ErrorCode:
+    def _forget(self, group: Group, positions: list[TopicPartition]) -> ErrorCode:
         """Write tombstones in as many batches as necessary. After an error, the offsets of the earlier batches are deleted."""
         group_id, left = group.group_id, iter(positions)
         for batch in self._journal.split(group_id, ((offset_key(group_id, *position), None) for position in positions)):
@@ -326,7 +326,7 @@ class Offsets:
 
     # -- expiry
 
-    def expired(self, group: Group, positions: list[Position]) -> list[Position]:
+    def expired(self, group: Group, positions: list[TopicPartition]) -> list[TopicPartition]:
         """Return those of these offsets that have expired (KIP-211, `expire_offset` in the model).
 
         The time starts at the end of the last generation. It starts at the commit if the group never had members or

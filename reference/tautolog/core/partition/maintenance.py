@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.log import Log
@@ -25,12 +25,11 @@ from tautolog.core.runtime import Runtime
 from tautolog.core.slices import ENTRY, RECORD, Job, Work
 from tautolog.core.steps import Steps
 from tautolog.core.timers import Action
+from tautolog.core.topic_partition import TopicPartition
 
 RETENTION: Final = "retention"
 COMPACTION: Final = "compaction"
 CHECKPOINT: Final = "checkpoint"
-
-Key: TypeAlias = tuple[str, int]
 
 
 class Maintenance:
@@ -43,9 +42,9 @@ class Maintenance:
         self,
         runtime: Runtime,
         config: BrokerConfig,
-        partitions: Mapping[Key, Partition],
+        partitions: Mapping[TopicPartition, Partition],
         work: RecoveryWork,
-        set_aside: dict[Key, set[str]],
+        set_aside: dict[TopicPartition, set[str]],
         reload: Callable[[Partition], None],
     ) -> None:
         self._runtime = runtime
@@ -138,7 +137,7 @@ class Maintenance:
             return True
         return False
 
-    def when_durable(self, key: Key, action: Action) -> None:
+    def when_durable(self, key: TopicPartition, action: Action) -> None:
         """Run what the log of this partition has to do after a sync, which mostly is to write its checkpoint."""
 
         def guarded() -> None:

@@ -30,7 +30,7 @@ from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.flushes import Flushes, wants_flushes
 from tautolog.core.partition.folders import Folders, folder_of, owned_folders
-from tautolog.core.partition.maintenance import Key, Maintenance
+from tautolog.core.partition.maintenance import Maintenance
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replication import Replication
 from tautolog.core.partition.turns import Turns
@@ -39,6 +39,7 @@ from tautolog.core.runtime import Runtime
 from tautolog.core.slices import ENTRY, FILE, RECORD, Job, Work
 from tautolog.core.steps import Steps, finish
 from tautolog.core.timers import Action
+from tautolog.core.topic_partition import TopicPartition
 
 OPEN_AGAIN_MS: Final = 5000
 OPENING: Final = "opening"
@@ -66,13 +67,15 @@ class Replicas:
         self._log_configs: dict[tuple[tuple[str, str], ...], LogConfig] = {}
         self._folders = Folders(runtime)
         self._work = RecoveryWork()
-        self._unopened: OrderedDict[Key, Work | None] = OrderedDict()  # with the recovery, if it has begun
+        self._unopened: OrderedDict[TopicPartition, Work | None] = OrderedDict()  # with the recovery, if it has begun
         self._opener: Job | None = None
         self._spent = 0  # on opening logs, in the current change of the metadata
-        self._retried: set[Key] = set()
-        self._led_to: dict[Key, tuple[int, int]] = {}  # leader epoch and end offset of a leader that has lost its log
-        self.partitions: dict[Key, Partition] = {}
-        self.set_aside: dict[Key, set[str]] = {}
+        self._retried: set[TopicPartition] = set()
+        self._led_to: dict[
+            TopicPartition, tuple[int, int]
+        ] = {}  # leader epoch and end offset of a leader that has lost its log
+        self.partitions: dict[TopicPartition, Partition] = {}
+        self.set_aside: dict[TopicPartition, set[str]] = {}
         """The partitions that are set aside, each with the work that has failed: `OPENING`, or a task of `maintenance`."""
         self._maintenance = Maintenance(runtime, config, self.partitions, self._work, self.set_aside, self.reload)
         self.turns = Turns(runtime)
@@ -227,7 +230,7 @@ class Replicas:
             runtime.after(OPEN_AGAIN_MS, partial(self._open_again, key))
         return None
 
-    def _open_again(self, key: Key) -> None:
+    def _open_again(self, key: TopicPartition) -> None:
         self._retried.discard(key)
         if OPENING in self.set_aside.get(key, ()):
             self._metadata.repeat(self._metadata.image.topics[key[0]].topic_id, key[1])

@@ -138,8 +138,8 @@ class Member(ABC):
         These can differ after a restart with other addresses, or after a voter was replaced. Then the member tries them in turn.
         """
         known = self._configured.endpoint(node_id), self.voters.endpoint(node_id), self._addresses.get(node_id)
-        places = list(dict.fromkeys(place for place in known if place is not None))
-        return places[self._failures.get(node_id, 0) % len(places)] if places else None
+        addresses = list(dict.fromkeys(address for address in known if address is not None))
+        return addresses[self._failures.get(node_id, 0) % len(addresses)] if addresses else None
 
     def not_reached(self, node_id: int) -> None:
         """Record that a call to another member has failed. The next call uses another address, if one is known."""

@@ -11,9 +11,7 @@ from tautolog.core.share.in_flight import Acknowledged, Answer
 from tautolog.core.share.leader import ShareLeader
 from tautolog.core.share.records import Key
 from tautolog.core.share.sessions import ShareSession
-
-Place: TypeAlias = tuple[bytes, int]
-"""A topic id and a partition."""
+from tautolog.core.topic_partition import TopicIdPartition
 
 
 class Result(NamedTuple):
@@ -23,7 +21,7 @@ class Result(NamedTuple):
     text: str | None = None
 
 
-Results: TypeAlias = dict[Place, Result]
+Results: TypeAlias = dict[TopicIdPartition, Result]
 
 _TEXTS: Final = {
     ErrorCode.INVALID_RECORD_STATE: "The member does not have these records. Their lock may have expired.",
@@ -46,35 +44,35 @@ def acknowledge(
 
     Without `renews`, no lock can be renewed. `forbidden` says whether the member may not read the topic with an id.
     """
-    places = {
+    partitions = {
         (topic.topic_id, partition.partition_index): partition.acknowledgement_batches
         for topic in topics
         for partition in topic.partitions
     }
     results: Results = {}
 
-    def finish(place: Place, result: Result) -> None:
-        results[place] = result
-        if len(results) == len(places):
+    def finish(topic_partition: TopicIdPartition, result: Result) -> None:
+        results[topic_partition] = result
+        if len(results) == len(partitions):
             then(results)
 
-    def stored(place: Place, error: ErrorCode) -> None:
-        finish(place, Result(error, _TEXTS.get(error)))
+    def stored(topic_partition: TopicIdPartition, error: ErrorCode) -> None:
+        finish(topic_partition, Result(error, _TEXTS.get(error)))
 
-    if not any(places.values()):
+    if not any(partitions.values()):
         then(results)
         return
-    for place, raw in places.items():
-        if forbidden(place[0]):
-            finish(place, Result(ErrorCode.TOPIC_AUTHORIZATION_FAILED))
+    for topic_partition, raw in partitions.items():
+        if forbidden(topic_partition[0]):
+            finish(topic_partition, Result(ErrorCode.TOPIC_AUTHORIZATION_FAILED))
             continue
-        key = Key(session.group_id, *place)
+        key = Key(session.group_id, *topic_partition)
         batches = [Acknowledged(batch.first_offset, batch.last_offset, batch.acknowledge_types) for batch in raw]
         error = leader.check(key) or (ErrorCode.NONE if _valid(batches, renews=renews) else ErrorCode.INVALID_REQUEST)
         if error or not batches:
-            finish(place, Result(error))
+            finish(topic_partition, Result(error))
         else:
-            leader.acknowledge(key, session.member_id, batches, partial(stored, place))
+            leader.acknowledge(key, session.member_id, batches, partial(stored, topic_partition))
 
 
 def _valid(batches: Sequence[Acknowledged], *, renews: bool) -> bool:

@@ -27,10 +27,11 @@ from tautolog.core.quotas import CONSUMED, Quotas
 from tautolog.core.records.batch import batches
 from tautolog.core.runtime import Runtime
 from tautolog.core.share import in_flight
-from tautolog.core.share.acknowledgements import Place, Result, Results, acknowledge
+from tautolog.core.share.acknowledgements import Result, Results, acknowledge
 from tautolog.core.share.leader import ShareLeader, SharePartition
 from tautolog.core.share.records import Key
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH, ShareSession, ShareSessions
+from tautolog.core.topic_partition import TopicIdPartition
 
 READ_BYTES: Final = 1 << 20
 """The limit for one partition. The members of a group share its records, so a larger answer would make others wait."""
@@ -50,7 +51,7 @@ class ShareFetch:
     deadline_ms: int
     committed: bool
     forbidden: Callable[[bytes], bool]
-    data: dict[Place, fetching.PartitionData] = attrs.field(factory=dict)
+    data: dict[TopicIdPartition, fetching.PartitionData] = attrs.field(factory=dict)
 
 
 class ShareFetches:
@@ -184,15 +185,15 @@ class ShareFetches:
             return
         found: list[SharePartition] = []
         fetch.data.clear()
-        for place in session.wanted:
-            if fetch.forbidden(place[0]):
-                fetch.data[place] = fetching.PartitionData(place[1], ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+        for partition in session.wanted:
+            if fetch.forbidden(partition[0]):
+                fetch.data[partition] = fetching.PartitionData(partition[1], ErrorCode.TOPIC_AUTHORIZATION_FAILED)
                 continue
-            shared = self.leader.find(Key(session.group_id, *place))
+            shared = self.leader.find(Key(session.group_id, *partition))
             if isinstance(shared, SharePartition):
                 found.append(shared)
             else:
-                fetch.data[place] = fetching.PartitionData(place[1], shared)
+                fetch.data[partition] = fetching.PartitionData(partition[1], shared)
         late = self._runtime.now.monotonic_ms >= fetch.deadline_ms
         lacking = min(body.min_bytes, body.max_bytes)
         if lacking > 1:
@@ -220,13 +221,13 @@ class ShareFetches:
         body = fetch.request
         left_bytes, left = body.max_bytes, body.max_records
         for shared in found:
-            place = shared.key.topic_id, shared.key.partition
+            partition = shared.key.topic_id, shared.key.partition
             state = shared.in_flight
             while state is not None and left > 0 and left_bytes > 0:
                 offset = state.next_offset()
                 data = _read(shared, fetch, left_bytes)
                 if data.error_code:
-                    fetch.data[place] = fetching.PartitionData(shared.key.partition, data.error_code)
+                    fetch.data[partition] = fetching.PartitionData(shared.key.partition, data.error_code)
                 if not data.records:
                     break
                 wanted = in_flight.Request(
@@ -236,7 +237,7 @@ class ShareFetches:
                 acquired = state.acquire(wanted, log, self._runtime.now.monotonic_ms)
                 if acquired:
                     records = _part(data.records, acquired[0].first_offset, acquired[-1].last_offset)
-                    fetch.data[place] = fetching.PartitionData(
+                    fetch.data[partition] = fetching.PartitionData(
                         shared.key.partition,
                         records=records,
                         acquired_records=[
@@ -247,7 +248,9 @@ class ShareFetches:
                     left_bytes -= len(records)
                     left -= sum(one.last_offset - one.first_offset + 1 for one in acquired)
                     self.leader.watch_locks(shared)
-                    fetch.session.wanted[place] = fetch.session.wanted.pop(place, None)  # it comes last next time
+                    fetch.session.wanted[partition] = fetch.session.wanted.pop(
+                        partition, None
+                    )  # it comes last next time
                     break
                 if state.next_offset() == offset:
                     break
@@ -258,15 +261,15 @@ class ShareFetches:
         if (
             not data and fetch.request.share_session_epoch == INITIAL_EPOCH
         ):  # as in Kafka, the first answer is never empty
-            data = {place: fetching.PartitionData(place[1]) for place in fetch.session.wanted}
+            data = {partition: fetching.PartitionData(partition[1]) for partition in fetch.session.wanted}
         topics: dict[bytes, fetching.ShareFetchableTopicResponse] = {}
-        for place in data | dict.fromkeys(fetch.results):
-            topic_id, index = place
-            part = data.get(place) or fetching.PartitionData(index)
-            result = fetch.results.get(place, Result())
+        for partition in data | dict.fromkeys(fetch.results):
+            topic_id, index = partition
+            part = data.get(partition) or fetching.PartitionData(index)
+            result = fetch.results.get(partition, Result())
             part.acknowledge_error_code, part.acknowledge_error_message = result
             part.current_leader = fetching.LeaderIdAndEpoch(
-                *self._current_leader(place, part.error_code or result.error)
+                *self._current_leader(partition, part.error_code or result.error)
             )
             if self._runtime.traffic is not None and part.records:
                 acquired = sum(span.last_offset + 1 - span.first_offset for span in part.acquired_records)
@@ -284,12 +287,12 @@ class ShareFetches:
     def _lock_ms(self, group_id: str) -> int:
         return self.leader.limits(group_id).lock_ms
 
-    def _current_leader(self, place: Place, error: int) -> tuple[int, int]:
+    def _current_leader(self, partition: TopicIdPartition, error: int) -> tuple[int, int]:
         """The leader and its epoch, if the client has asked another broker."""
-        topic = self._metadata.image.by_id.get(place[0])
+        topic = self._metadata.image.by_id.get(partition[0])
         if error not in _NAMES_LEADER or topic is None:
             return 0, 0
-        state = topic.partitions[place[1]]
+        state = topic.partitions[partition[1]]
         return state.leader, state.leader_epoch
 
     def _nodes(self, leaders: set[int], listener: str) -> list[tuple[int, str, int, str | None]]:

@@ -32,18 +32,10 @@ from tautolog.core.records.errors import RecordsError
 from tautolog.core.runtime import Runtime
 from tautolog.core.slices import ENTRY, RECORD, Job, Work
 from tautolog.core.timers import Timer
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.core.transactions.markers import Markers
 from tautolog.core.transactions.records import read_key, read_transaction, transaction_key, transaction_value
-from tautolog.core.transactions.transaction import (
-    COMMITTED,
-    DECIDED,
-    LAST_EPOCH,
-    NO_EPOCH,
-    NO_ID,
-    Place,
-    State,
-    Transaction,
-)
+from tautolog.core.transactions.transaction import COMMITTED, DECIDED, LAST_EPOCH, NO_EPOCH, NO_ID, State, Transaction
 
 _WRITE: Final = 10 * RECORD
 """The cost of one write, or of one request for markers."""
@@ -224,11 +216,11 @@ class TransactionCoordinator:
             return ErrorCode.PRODUCER_FENCED
         return ErrorCode.CONCURRENT_TRANSACTIONS if transaction.state in DECIDED else transaction
 
-    def add(self, transaction: Transaction, places: Sequence[Place], *, new_epochs: bool) -> ErrorCode:
+    def add(self, transaction: Transaction, partitions: Sequence[TopicPartition], *, new_epochs: bool) -> ErrorCode:
         """Add partitions to a transaction, or begin one with them (`add_partition` in the model). Call `check` first."""
         ongoing = transaction.state is State.ONGOING
         known = transaction.partitions if ongoing else ()
-        added = tuple(place for place in dict.fromkeys(places) if place not in transaction.open_in)
+        added = tuple(partition for partition in dict.fromkeys(partitions) if partition not in transaction.open_in)
         if not added and ongoing:
             return ErrorCode.NONE
         now_ms = self._runtime.now.wall_ms

@@ -25,7 +25,8 @@ from tautolog.core.node import Answer, Outcome
 from tautolog.core.ports import Action
 from tautolog.core.protections import Protection
 from tautolog.core.runtime import Runtime
-from tautolog.core.transactions.transaction import Place, State, Transaction
+from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.transactions.transaction import State, Transaction
 
 WRITE: Final = 27, (1, 2)
 CHANNEL: Final = "markers"
@@ -47,7 +48,7 @@ class _Ending:
     coordinator_epoch: int
     is_current: Callable[[], bool]
     done: Action
-    left: dict[Place, None]
+    left: dict[TopicPartition, None]
     answers: int = 0
     pause_ms: int = RETRY_MS[0]
     rounds: int = 0
@@ -111,10 +112,10 @@ class Markers:
                     if answer.error_code in done:
                         ending.left.pop((topic.name, answer.partition_index), None)
                     if answer.error_code == ErrorCode.INVALID_PRODUCER_EPOCH:  # this transaction has ended there
-                        place = f"{topic.name}-{answer.partition_index}"
+                        partition = f"{topic.name}-{answer.partition_index}"
                         name = ending.transaction.transactional_id
                         self._runtime.report(
-                            "warning", f"{place} refuses the end of transaction {name}: it has a later one"
+                            "warning", f"{partition} refuses the end of transaction {name}: it has a later one"
                         )
         ending.answers -= 1
         if ending.answers == 0:

@@ -84,7 +84,7 @@ def transaction_value(transaction: Transaction) -> bytes:
         transaction.epoch,
         transaction.timeout_ms,
         transaction.state,
-        [_Topic(topic, [index for _, index in places]) for topic, places in topics],
+        [_Topic(topic, [index for _, index in partitions]) for topic, partitions in topics],
         transaction.updated_ms,
         transaction.started_ms,
         transaction.previous_producer_id,

@@ -12,18 +12,17 @@ from __future__ import annotations
 
 from enum import IntEnum
 from functools import cached_property
-from typing import Final, TypeAlias
+from typing import Final
 
 import attrs
+
+from tautolog.core.topic_partition import TopicPartition
 
 LAST_EPOCH: Final = 32766
 """The last epoch of a producer. The next one can only end its transaction."""
 
 NO_ID: Final = -1
 NO_EPOCH: Final = -1
-
-Place: TypeAlias = tuple[str, int]
-"""A topic and one of its partitions."""
 
 
 class State(IntEnum):
@@ -60,7 +59,7 @@ class Transaction:
     timeout_ms: int
     updated_ms: int
     state: State = State.EMPTY
-    partitions: tuple[Place, ...] = ()
+    partitions: tuple[TopicPartition, ...] = ()
     started_ms: int = -1
     new_epochs: bool = False
     last_epoch: int = -1
@@ -73,7 +72,7 @@ class Transaction:
         return self.epoch >= LAST_EPOCH
 
     @cached_property
-    def open_in(self) -> frozenset[Place]:
+    def open_in(self) -> frozenset[TopicPartition]:
         """The partitions of the ongoing transaction."""
         return frozenset(self.partitions if self.state is State.ONGOING else ())
 

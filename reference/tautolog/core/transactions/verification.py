@@ -30,7 +30,7 @@ from tautolog.core.node import Answer, Outcome
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.ports import Action
 from tautolog.core.runtime import Runtime
-from tautolog.core.transactions.transaction import Place
+from tautolog.core.topic_partition import TopicPartition
 
 ADD_PARTITIONS: Final = 24, (4, 5)
 CHANNEL: Final = "transactions"
@@ -49,7 +49,7 @@ _NOT_READY: Final = {
 }
 """The last two come from a coordinator that does not know a new topic yet."""
 
-Errors: TypeAlias = dict[Place, ErrorCode]
+Errors: TypeAlias = dict[TopicPartition, ErrorCode]
 """The partitions that do not take part in the transaction, and why."""
 
 
@@ -60,7 +60,7 @@ class Question:
     transactional_id: str
     producer_id: int
     epoch: int
-    places: Sequence[Place]
+    partitions: Sequence[TopicPartition]
     adds: bool
     deadline_ms: int = 0
     leader_epochs: Sequence[int] = ()
@@ -103,7 +103,7 @@ class Verification:
         self._outdated.discard(question.producer_id)
         question.leader_epochs = self._leader_epochs(question)
         topics: dict[str, list[int]] = {}
-        for topic, index in question.places:
+        for topic, index in question.partitions:
             topics.setdefault(topic, []).append(index)
         leader = coordinator_of(self._metadata.image, TRANSACTIONS_TOPIC, question.transactional_id)
         body = AddPartitionsToTxnRequest(
@@ -122,7 +122,7 @@ class Verification:
         )
 
     def _leader_epochs(self, question: Question) -> list[int]:
-        partitions = (self._replicas.get(*place) for place in question.places)
+        partitions = (self._replicas.get(*topic_partition) for topic_partition in question.partitions)
         return [-1 if partition is None else partition.leader_epoch for partition in partitions]
 
     def _answered(self, question: Question, then: Callable[[Errors], None], outcome: Outcome) -> None:
@@ -132,7 +132,9 @@ class Verification:
             if self._runtime.now.monotonic_ms < question.deadline_ms:
                 self._runtime.after(RETRY_MS, partial(self._send, question, then))
                 return
-            errors = dict.fromkeys(question.places, ErrorCode.NOT_ENOUGH_REPLICAS)  # every client tries again after it
+            errors = dict.fromkeys(
+                question.partitions, ErrorCode.NOT_ENOUGH_REPLICAS
+            )  # every client tries again after it
         self._outdated.discard(question.producer_id)
         waiting = self._waiting.pop(question.producer_id)
         then(errors)
@@ -143,10 +145,10 @@ class Verification:
 def _errors(question: Question, outcome: Outcome) -> Errors:
     """Return the errors in the coordinator's answer."""
     if not isinstance(outcome, Answer):
-        return dict.fromkeys(question.places, ErrorCode.COORDINATOR_NOT_AVAILABLE)
+        return dict.fromkeys(question.partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
     answer = cast("AddPartitionsToTxnResponse", outcome.message)
     if answer.error_code:
-        return dict.fromkeys(question.places, ErrorCode(answer.error_code))
+        return dict.fromkeys(question.partitions, ErrorCode(answer.error_code))
     return {
         (topic.name, result.partition_index): ErrorCode(result.partition_error_code)
         for transaction in answer.results_by_transaction

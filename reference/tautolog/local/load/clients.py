@@ -34,9 +34,9 @@ def silence_client_log() -> None:
         logging.getLogger(client).setLevel(logging.CRITICAL + 1)
 
 
-def key_of(place: TopicPartition) -> str:
+def key_of(partition: TopicPartition) -> str:
     """Return the name that a partition has in the history."""
-    return f"{place.topic}-{place.partition}"
+    return f"{partition.topic}-{partition.partition}"
 
 
 def record_of(order: int) -> tuple[bytes, bytes]:
@@ -66,10 +66,15 @@ class OrderProducer:
     """
 
     def __init__(
-        self, producer: KafkaProducer, recorder: HistoryFile, places: list[TopicPartition], orders: range, rate: float
+        self,
+        producer: KafkaProducer,
+        recorder: HistoryFile,
+        partitions: list[TopicPartition],
+        orders: range,
+        rate: float,
     ) -> None:
         self.recorder = recorder
-        self.places = places
+        self.partitions = partitions
         self.orders = orders
         self.rate = rate
         self.sent = 0
@@ -78,10 +83,10 @@ class OrderProducer:
         self.last_error = ""
         self.unavailable_ns = 0
         """The longest time between two acknowledgements."""
-        self.ends = dict.fromkeys(places, 0)
+        self.ends = dict.fromkeys(partitions, 0)
         """The offset after the last acknowledged order of each partition."""
         self._last_ack = time.monotonic_ns()
-        self._sequences = dict.fromkeys(places, 0)
+        self._sequences = dict.fromkeys(partitions, 0)
         self._producer = producer
         self.failure: BaseException | None = None
         self.thread = threading.Thread(target=self._guarded, name="producer", daemon=True)
@@ -97,7 +102,7 @@ class OrderProducer:
             self.finished.set()
 
     def _run(self) -> None:
-        self._producer.partitions_for(self.places[0].topic)
+        self._producer.partitions_for(self.partitions[0].topic)
         began = time.monotonic()
         while self.sent < len(self.orders) and not self.stopping.is_set():
             allowed = self.acknowledged + self.unknown + MAX_UNANSWERED
@@ -110,7 +115,7 @@ class OrderProducer:
 
     def _send(self, orders: range) -> None:
         """Send several orders. They are one operation of the history, which ends when all of them are answered."""
-        parts = {order: self.places[order % CUSTOMERS % len(self.places)] for order in orders}
+        parts = {order: self.partitions[order % CUSTOMERS % len(self.partitions)] for order in orders}
         first = {key_of(part): self._sequences[part] for part in parts.values()}
         for part in parts.values():
             self._sequences[part] += 1
@@ -127,8 +132,8 @@ class OrderProducer:
 
     def _acknowledged(self, sending: Sending, order: int, metadata: Any) -> None:
         self.acknowledged += 1
-        place = sending.parts[order]
-        self.ends[place] = max(self.ends[place], metadata.offset + 1)
+        partition = sending.parts[order]
+        self.ends[partition] = max(self.ends[partition], metadata.offset + 1)
         sending.answered(order, metadata.offset)
         now = time.monotonic_ns()
         self.unavailable_ns = max(self.unavailable_ns, now - self._last_ack)
@@ -181,24 +186,24 @@ class Sending:
 def polled(batches: dict[Any, list[Any]]) -> dict[str, list[list[int | str]]]:
     """Return the records of a poll as the history writes them: partition's name -> [[offset, order], …]."""
     return {
-        key_of(place): [[record.offset, order_in(record.key, record.value)] for record in records]
-        for place, records in batches.items()
+        key_of(partition): [[record.offset, order_in(record.key, record.value)] for record in records]
+        for partition, records in batches.items()
     }
 
 
 def read_everything(
-    consumer: KafkaConsumer, recorder: HistoryFile, places: list[TopicPartition], seconds: float
+    consumer: KafkaConsumer, recorder: HistoryFile, partitions: list[TopicPartition], seconds: float
 ) -> None:
     """Read every partition from its beginning to its end. After `seconds` without a record, the history is incomplete."""
-    keys = [key_of(place) for place in places]
+    keys = [key_of(partition) for partition in partitions]
     fields = {"seek-to-beginning?": True}
     recorder.event(READER, "invoke", "assign", keys, **fields)
-    consumer.assign(places)
-    consumer.seek_to_beginning(*places)
+    consumer.assign(partitions)
+    consumer.seek_to_beginning(*partitions)
     recorder.event(READER, "ok", "assign", keys, **fields)
-    ends = consumer.end_offsets(places, timeout_ms=1000 * seconds)
+    ends = consumer.end_offsets(partitions, timeout_ms=1000 * seconds)
     deadline = time.monotonic() + seconds
-    while any((consumer.position(place, timeout_ms=1000) or 0) < ends[place] for place in places):
+    while any((consumer.position(partition, timeout_ms=1000) or 0) < ends[partition] for partition in partitions):
         if time.monotonic() > deadline:
             recorder.event("cluster", "info", "incomplete", f"the last read got no record for {seconds:g} s")
             return
@@ -207,5 +212,5 @@ def read_everything(
         recorder.event(READER, "ok", "poll", [["poll", polled(batches)]])
         if batches:
             deadline = time.monotonic() + seconds
-    read = {"process": READER, "ends": {key_of(place): end for place, end in ends.items()}}
+    read = {"process": READER, "ends": {key_of(partition): end for partition, end in ends.items()}}
     recorder.event("cluster", "info", "final-read", read)

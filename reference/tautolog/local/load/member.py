@@ -95,29 +95,31 @@ class Member(ConsumerRebalanceListener):  # type: ignore[misc]  # a class of an 
             self._unknown("poll", [["poll"]], error)
             return
         self._event("ok", "poll", [["poll", polled(batches)]])
-        for place, records in batches.items():
+        for partition, records in batches.items():
             self.polled += len(records)
-            self.ends[place] = self._uncommitted[place] = records[-1].offset + 1
+            self.ends[partition] = self._uncommitted[partition] = records[-1].offset + 1
 
-    def _read_committed(self, place: TopicPartition) -> None:
+    def _read_committed(self, partition: TopicPartition) -> None:
         """Ask for a committed offset, so that the checkers find a lost commit."""
         self._event("invoke", "committed", None)
         try:
             # After a timeout, kafka-python gives the late answer to the next call. So only the second answer is surely new.
-            self._consumer.committed(place, timeout_ms=CALL_MS)
-            offset = self._consumer.committed(place, timeout_ms=CALL_MS)
+            self._consumer.committed(partition, timeout_ms=CALL_MS)
+            offset = self._consumer.committed(partition, timeout_ms=CALL_MS)
         except KafkaError as error:
             self._unknown("committed", None, error)
         else:
-            self._event("ok", "committed", {key_of(place): offset})
+            self._event("ok", "committed", {key_of(partition): offset})
 
     def _commit(self, offsets: dict[TopicPartition, int]) -> None:
         self._uncommitted = {}
         self._commits += 1
-        value, generation = {key_of(place): offset for place, offset in offsets.items()}, self._generation()
+        value, generation = {key_of(partition): offset for partition, offset in offsets.items()}, self._generation()
         self._event("invoke", "commit", value)
         try:
-            self._consumer.commit({place: OffsetAndMetadata(at, "", -1) for place, at in offsets.items()}, CALL_MS)
+            self._consumer.commit(
+                {partition: OffsetAndMetadata(at, "", -1) for partition, at in offsets.items()}, CALL_MS
+            )
         except KafkaError as error:
             self._unknown("commit", value, error)
         else:  # after a rebalance in the meantime, the generation of the request is unknown

@@ -32,18 +32,18 @@ class Load:
     def __init__(
         self,
         recorder: HistoryFile,
-        places: list[TopicPartition],
+        partitions: list[TopicPartition],
         producers: list[KafkaProducer],
         consumers: list[KafkaConsumer],
         rate: float,
     ) -> None:
         self._recorder = recorder
-        self._places = places
+        self._partitions = partitions
         self._producers = [
-            OrderProducer(client, recorder, places, range(n * ORDERS, (n + 1) * ORDERS), rate / len(producers))
+            OrderProducer(client, recorder, partitions, range(n * ORDERS, (n + 1) * ORDERS), rate / len(producers))
             for n, client in enumerate(producers, 1)
         ]
-        self._members = [Member(client, recorder, places[0].topic) for client in consumers]
+        self._members = [Member(client, recorder, partitions[0].topic) for client in consumers]
         self._clients: list[OrderProducer | Member] = [*self._producers, *self._members]
         recorder.event("cluster", "info", "rules", IDEMPOTENT if producers[0].config["enable_idempotence"] else PLAIN)
 
@@ -79,13 +79,13 @@ class Load:
         for member in self._members:
             member.thread.join(WAIT_SECONDS)
         try:
-            read_everything(reader, self._recorder, self._places, WAIT_SECONDS)
+            read_everything(reader, self._recorder, self._partitions, WAIT_SECONDS)
         except KafkaError as error:
             self._incomplete(f"the last read failed: {error}")
 
     def _wait_for_group(self) -> None:
         polled, deadline = -1, 0.0
-        while any(map(self._behind, self._places)):
+        while any(map(self._behind, self._partitions)):
             if polled != (polled := self.counts()["polled"]):
                 deadline = time.monotonic() + WAIT_SECONDS
             elif time.monotonic() > deadline:
@@ -94,9 +94,9 @@ class Load:
                 return
             threading.Event().wait(0.05)
 
-    def _behind(self, place: TopicPartition) -> bool:
-        end = max(producer.ends[place] for producer in self._producers)
-        return all(member.ends.get(place, 0) < end for member in self._members)
+    def _behind(self, partition: TopicPartition) -> bool:
+        end = max(producer.ends[partition] for producer in self._producers)
+        return all(member.ends.get(partition, 0) < end for member in self._members)
 
     def _incomplete(self, why: str) -> None:
         self._recorder.event("cluster", "info", "incomplete", why)

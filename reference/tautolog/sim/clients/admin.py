@@ -30,9 +30,9 @@ from tautolog.core.messages.incremental_alter_configs import (
 from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from tautolog.core.ports import Chance, Instant
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.link import Address, Build, Failure, Outcome
-from tautolog.sim.clients.protocol import TopicPartition
 
 LIST_OFFSETS, METADATA, CREATE_TOPICS, DELETE_TOPICS, DELETE_RECORDS = 2, 3, 19, 20, 21
 CREATE_PARTITIONS, DELETE_GROUPS, ALTER_CONFIGS, REASSIGN = 37, 42, 44, 45

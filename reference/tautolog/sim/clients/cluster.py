@@ -12,8 +12,8 @@ from typing import ClassVar, Final
 from tautolog.core.messages._base import ZERO_UUID, Message
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from tautolog.core.ports import Chance
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.link import Address, ClientNode, Outcome
-from tautolog.sim.clients.protocol import TopicPartition
 
 METADATA: Final = 3
 MAX_AGE_MS: Final = 300_000
@@ -73,9 +73,9 @@ class ClusterClient(ClientNode):
     def _metadata_changed(self) -> None:
         """Called after each Metadata answer."""
 
-    def leader(self, place: TopicPartition) -> Address | None:
+    def leader(self, partition: TopicPartition) -> Address | None:
         """The address of a partition's leader. If it is unknown, return None and request metadata."""
-        address = self._leaders.get(place)
+        address = self._leaders.get(partition)
         if address is None:
             self.refresh_soon()
         return address

@@ -16,13 +16,13 @@ from typing import Final, NamedTuple, TypeAlias
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.ports import Chance, Instant
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.consumer_membership import ConsumerMembership
 from tautolog.sim.clients.fetching import Consumed, Fetcher, Position
 from tautolog.sim.clients.group import Membership
 from tautolog.sim.clients.link import Address, Failure, Outcome
 from tautolog.sim.clients.offsets import OffsetCalls
-from tautolog.sim.clients.protocol import TopicPartition
 from tautolog.sim.clients.streams_membership import StreamsMembership
 
 EARLIEST, LATEST = -2, -1
@@ -190,7 +190,7 @@ class Consumer(ClusterClient):
         """Read these partitions without a group. Partitions that were already assigned keep their position."""
         self.now = now
         kept = self.fetcher.positions
-        self.fetcher.positions = {place: kept.get(place) or Position() for place in partitions}
+        self.fetcher.positions = {partition: kept.get(partition) or Position() for partition in partitions}
         for topic, _ in partitions:
             self.want(topic)
         self._advance()
@@ -215,9 +215,9 @@ class Consumer(ClusterClient):
     def rewind(self, now: Instant) -> None:
         """Continue at the committed offsets of the group, and drop the fetched records."""
         self.now = now
-        for place, position in self.positions.items():
+        for partition, position in self.positions.items():
             position.move(-1)
-            self._reached.pop(place, None)
+            self._reached.pop(partition, None)
         self._advance()
 
     def pause(self, partitions: Sequence[TopicPartition]) -> None:
@@ -289,13 +289,13 @@ class Consumer(ClusterClient):
     def on_assigned(self, partitions: list[TopicPartition]) -> list[TopicPartition]:
         """Take the new partitions of an assignment, and revoke those that are not in it. Return the revoked ones."""
         assert self.membership is not None
-        given_up = [place for place in self.positions if place not in partitions]
+        given_up = [partition for partition in self.positions if partition not in partitions]
         if given_up:
             self._give_up(given_up, lost=False)
-        gained = [place for place in partitions if place not in self.positions]
-        for place in gained:
-            self.want(place[0])
-            self.positions[place] = Position()
+        gained = [partition for partition in partitions if partition not in self.positions]
+        for partition in gained:
+            self.want(partition[0])
+            self.positions[partition] = Position()
         self._events.append(Assigned(gained, list(self.positions), self.membership.generation))
         return given_up
 
@@ -306,10 +306,10 @@ class Consumer(ClusterClient):
     def _give_up(self, partitions: list[TopicPartition], *, lost: bool) -> None:
         if not partitions:
             return
-        for place in partitions:
-            del self.positions[place]
-            self._reached.pop(place, None)
-            self._asking.pop(place, None)
+        for partition in partitions:
+            del self.positions[partition]
+            self._reached.pop(partition, None)
+            self._asking.pop(partition, None)
         self._events.append(Revoked(partitions, list(self.positions), lost))
 
     # positions
@@ -331,18 +331,18 @@ class Consumer(ClusterClient):
 
     def _reset_out_of_range(self) -> None:
         lost, self.fetcher.out_of_range = self.fetcher.out_of_range, []
-        for place in lost:
-            if place in self.positions:
-                text = f"offset {self.positions[place].fetch_offset} is out of range"
-                self._events.append(Trouble(place, int(ErrorCode.OFFSET_OUT_OF_RANGE), text))
-        self._reset([place for place in lost if place in self.positions])
+        for partition in lost:
+            if partition in self.positions:
+                text = f"offset {self.positions[partition].fetch_offset} is out of range"
+                self._events.append(Trouble(partition, int(ErrorCode.OFFSET_OUT_OF_RANGE), text))
+        self._reset([partition for partition in lost if partition in self.positions])
 
     def _find_positions(self) -> None:
         """Request the group's committed offsets of partitions without a position. Without a group, reset them."""
         missing = [
-            place
-            for place, position in self.fetcher.positions.items()
-            if position.fetch_offset < 0 and not position.resetting and place not in self._asking
+            partition
+            for partition, position in self.fetcher.positions.items()
+            if position.fetch_offset < 0 and not position.resetting and partition not in self._asking
         ]
         if not missing or self.now.monotonic_ms < self._look_at_ms:
             return
@@ -364,21 +364,21 @@ class Consumer(ClusterClient):
 
     def _offsets_found(self, ticket: int, asked: list[TopicPartition], found: dict[TopicPartition, int] | None) -> None:
         self._events.append(Found(ticket, found))
-        for place in asked:
-            self._asking.pop(place, None)
+        for partition in asked:
+            self._asking.pop(partition, None)
         if found is None:
             self._look_again()
             return
         without = []
-        for place in asked:
-            position = self.positions.get(place)
+        for partition in asked:
+            position = self.positions.get(partition)
             if position is None or position.fetch_offset >= 0:
                 continue
-            offset = found.get(place, -1)
+            offset = found.get(partition, -1)
             if offset >= 0:
                 position.move(offset)
             else:
-                without.append(place)
+                without.append(partition)
         self._reset(without)
 
     def _reset(self, partitions: list[TopicPartition]) -> None:
@@ -386,36 +386,42 @@ class Consumer(ClusterClient):
         if not partitions:
             return
         if self.auto_offset_reset == "none":
-            for place in partitions:
-                self.positions[place].resetting = True
-                self._events.append(Trouble(place, 0, "there is no position, and no policy to choose one"))
+            for partition in partitions:
+                self.positions[partition].resetting = True
+                self._events.append(Trouble(partition, 0, "there is no position, and no policy to choose one"))
             return
         timestamp = EARLIEST if self.auto_offset_reset == "earliest" else LATEST
         by_leader: dict[Address, list[TopicPartition]] = {}
-        for place in partitions:
-            self.positions[place].resetting = True
-            leader = self.leader(place)
+        for partition in partitions:
+            self.positions[partition].resetting = True
+            leader = self.leader(partition)
             if leader is None:
-                self.after(self.backoff_ms(0), lambda place=place: self._reset_again([place]))  # type: ignore[misc]  # a default argument in a lambda has no type
+                self.after(self.backoff_ms(0), lambda partition=partition: self._reset_again([partition]))  # type: ignore[misc]  # a default argument in a lambda has no type
             else:
-                by_leader.setdefault(leader, []).append(place)
-        for leader, places in by_leader.items():
-            self._offsets.list_offsets(leader, places, timestamp, self._reset_found)
+                by_leader.setdefault(leader, []).append(partition)
+        for leader, topic_partitions in by_leader.items():
+            self._offsets.list_offsets(leader, topic_partitions, timestamp, self._reset_found)
 
-    def _reset_again(self, places: list[TopicPartition]) -> None:
-        self._reset([place for place in places if place in self.positions and self.positions[place].resetting])
+    def _reset_again(self, partitions: list[TopicPartition]) -> None:
+        self._reset(
+            [
+                partition
+                for partition in partitions
+                if partition in self.positions and self.positions[partition].resetting
+            ]
+        )
 
     def _reset_found(self, asked: list[TopicPartition], found: dict[TopicPartition, int]) -> None:
         again = []
-        for place in asked:
-            position = self.positions.get(place)
+        for partition in asked:
+            position = self.positions.get(partition)
             if position is None or not position.resetting:
                 continue
-            if place in found:
-                position.move(found[place])
-                self._reached.pop(place, None)
+            if partition in found:
+                position.move(found[partition])
+                self._reached.pop(partition, None)
             else:
-                again.append(place)
+                again.append(partition)
         if again:
             self.refresh_soon()
             self.after(self.backoff_ms(1), lambda: self._reset_again(again))

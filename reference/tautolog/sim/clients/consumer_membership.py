@@ -15,9 +15,9 @@ from tautolog.core.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatRequestTopicPartitions,
 )
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.group import Membership, Phase
 from tautolog.sim.clients.link import Failure, Outcome
-from tautolog.sim.clients.protocol import TopicPartition
 
 _LEAVE, _LEAVE_FOR_A_MOMENT = -1, -2
 
@@ -75,10 +75,10 @@ class ConsumerMembership(Membership):
         self._own([(names[part.topic_id], index) for part in given.topic_partitions for index in part.partitions])
         return True
 
-    def _own(self, places: list[TopicPartition]) -> None:
+    def _own(self, partitions: list[TopicPartition]) -> None:
         self.owner.before_join()
-        self.owner.on_assigned(places)
-        self._owned = tuple(places)
+        self.owner.on_assigned(partitions)
+        self._owned = tuple(partitions)
 
     # heartbeats
 

@@ -24,9 +24,9 @@ from tautolog.core.messages.fetch import (
 from tautolog.core.records.batch import batches, check
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Headers, batch_records
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.link import Address, Outcome
-from tautolog.sim.clients.protocol import TopicPartition
 
 FETCH: Final = 1
 _LAST_SESSION_EPOCH: Final = 2_147_483_647
@@ -156,17 +156,17 @@ class Fetcher:
         client, sessions = self.client, self._sessions
         now_ms = client.now.monotonic_ms
         wanted: dict[Address, dict[tuple[str, bytes, int], tuple[int, int]]] = {}
-        for place, position in self.positions.items():
+        for topic_partition, position in self.positions.items():
             if position.fetch_offset < 0 or position.buffered or position.paused or position.resetting:
                 continue
             if position.not_before_ms > now_ms:
                 continue
             follower = client.brokers.get(position.replica) if position.replica >= 0 else None
-            leader = follower or client.leader(place)
+            leader = follower or client.leader(topic_partition)
             session = None if leader is None else sessions.get(leader)
             if leader is None or (session is not None and session.busy):
                 continue
-            topic, partition = place
+            topic, partition = topic_partition
             view = client.topics[topic]
             epoch = view.leaders[partition][1]
             wanted.setdefault(leader, {})[topic, view.topic_id, partition] = (position.fetch_offset, epoch)
@@ -178,8 +178,14 @@ class Fetcher:
     def _fetch(self, leader: Address, session: _Session, wanted: dict[tuple[str, bytes, int], tuple[int, int]]) -> None:
         session.busy = True
         fresh = session.epoch == 0
-        changed = {place: at for place, at in wanted.items() if fresh or session.asked.get(place) != at}
-        forgotten = [] if fresh else [place for place in session.asked if place not in wanted]
+        changed = {
+            topic_partition: at
+            for topic_partition, at in wanted.items()
+            if fresh or session.asked.get(topic_partition) != at
+        }
+        forgotten = (
+            [] if fresh else [topic_partition for topic_partition in session.asked if topic_partition not in wanted]
+        )
         sent_epoch = session.epoch if self._use_sessions else -1
         session.asked = dict(wanted)
         with_ids = all(any(topic_id) for _, topic_id, _ in (*wanted, *forgotten))

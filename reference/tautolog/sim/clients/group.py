@@ -23,12 +23,12 @@ from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequest
 from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
 from tautolog.core.timers import Timer
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.assignors import ASSIGNORS, COOPERATIVE
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.link import Address, Outcome
 from tautolog.sim.clients.protocol import (
     Subscription,
-    TopicPartition,
     read_assignment,
     read_subscription,
     write_assignment,

@@ -29,9 +29,9 @@ from tautolog.core.messages.offset_fetch import (
     OffsetFetchRequestTopics,
     OffsetFetchResponse,
 )
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.link import Address, Failure, Outcome
-from tautolog.sim.clients.protocol import TopicPartition
 
 if TYPE_CHECKING:
     from tautolog.sim.clients.group import Membership

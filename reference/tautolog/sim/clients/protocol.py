@@ -8,12 +8,11 @@ data raises `ProtocolError`.
 from __future__ import annotations
 
 import struct
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from tautolog.core.errors import ProtocolError
 from tautolog.core.messages._base import Buffer
-
-TopicPartition: TypeAlias = tuple[str, int]
+from tautolog.core.topic_partition import TopicPartition
 
 
 class Subscription(NamedTuple):

@@ -18,8 +18,8 @@ from tautolog.core.messages.streams_group_heartbeat import (
     TopicInfo,
     Topology,
 )
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.consumer_membership import ConsumerMembership
-from tautolog.sim.clients.protocol import TopicPartition
 
 
 class StreamsMembership(ConsumerMembership):

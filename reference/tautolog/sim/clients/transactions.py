@@ -35,11 +35,11 @@ from tautolog.core.messages.txn_offset_commit import (
     TxnOffsetCommitResponse,
 )
 from tautolog.core.ports import Chance, Instant
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.batches import Batch, Lane
 from tautolog.sim.clients.link import Address, Failure, Outcome
 from tautolog.sim.clients.offsets import by_topic
 from tautolog.sim.clients.producer import Producer
-from tautolog.sim.clients.protocol import TopicPartition
 
 FIND_COORDINATOR, INIT_PRODUCER_ID = 10, 22
 ADD_PARTITIONS, ADD_OFFSETS, END_TXN, TXN_OFFSET_COMMIT = 24, 25, 26, 28
@@ -126,7 +126,7 @@ class TransactionalProducer(Producer):
         """How the application ends the transaction. None: it has not ended it yet."""
         self._failure = ""
         """Why the transaction can only be aborted."""
-        self._places: dict[TopicPartition, bool] = {}
+        self._partitions: dict[TopicPartition, bool] = {}
         """The partitions with records of the transaction, and whether the coordinator knows them."""
         self._offsets: _Offsets | None = None
         self._perhaps_late = False
@@ -179,7 +179,7 @@ class TransactionalProducer(Producer):
 
     def _next_batch(self, lane: Lane) -> Batch | None:
         batch = super()._next_batch(lane)
-        if batch is None or self._places.setdefault((lane.topic, lane.partition), self.version > 1):
+        if batch is None or self._partitions.setdefault((lane.topic, lane.partition), self.version > 1):
             return batch
         return None  # the coordinator must know the partition first
 
@@ -234,7 +234,7 @@ class TransactionalProducer(Producer):
     def _continue(self) -> None:
         """Take the next step of the open transaction."""
         aborts = bool(self._failure) or self._commits is False
-        new = [place for place, known in self._places.items() if not known]
+        new = [partition for partition, known in self._partitions.items() if not known]
         if aborts and self._commits is not None:
             self._discard()
             self._offsets = None
@@ -248,14 +248,14 @@ class TransactionalProducer(Producer):
         elif all(lane.idle() for lane in self.lanes):
             self._end_transaction(commit=not aborts)
 
-    def _announce(self, places: list[TopicPartition]) -> None:
+    def _announce(self, partitions: list[TopicPartition]) -> None:
         """Add partitions to the transaction. Only version 1 needs this."""
-        topics = [AddPartitionsToTxnTopic(*topic) for topic in by_topic(places).items()]
+        topics = [AddPartitionsToTxnTopic(*topic) for topic in by_topic(partitions).items()]
         body = AddPartitionsToTxnRequest([], self._name, self.producer_id, self.epoch, topics)
 
         def added(result: _Result) -> None:
             self._note(result.error)
-            self._places.update(dict.fromkeys(places, True))
+            self._partitions.update(dict.fromkeys(partitions, True))
 
         self._ask((_TRANSACTION, self._name), ADD_PARTITIONS, body, 3, added)
 
@@ -284,7 +284,7 @@ class TransactionalProducer(Producer):
             else:
                 send()
 
-        self._places[group_id, -1] = True
+        self._partitions[group_id, -1] = True
         if self.version > 1:
             send()
         else:
@@ -292,7 +292,7 @@ class TransactionalProducer(Producer):
             self._ask((_TRANSACTION, self._name), ADD_OFFSETS, add, 3, added)
 
     def _end_transaction(self, *, commit: bool) -> None:
-        if not self._places:
+        if not self._partitions:
             self._close("ok" if commit else "fail", self._failure)
             return
         body = EndTxnRequest(self._name, self.producer_id, self.epoch, commit)
@@ -316,7 +316,7 @@ class TransactionalProducer(Producer):
 
     def _close(self, outcome: str, reason: str) -> None:
         self._open = self._wants_id = False
-        self._places.clear()
+        self._partitions.clear()
         for lane in self.lanes:
             lane.unresolved = lane.restart = False
         self._ended.append(Ended(outcome, reason))

@@ -51,7 +51,7 @@ def owned_by(metadata: bytes) -> list[tuple[str, int]]:
     for _ in range(reader.count()):
         reader.string()
     reader.user_data()
-    return _places(reader)
+    return _partitions(reader)
 
 
 def read_assignment(assignment: bytes) -> list[tuple[str, int]]:
@@ -64,13 +64,13 @@ def read_assignment(assignment: bytes) -> list[tuple[str, int]]:
     if not assignment:
         return []
     reader.version()
-    return _places(reader)
+    return _partitions(reader)
 
 
-def write_assignment(version: int, places: Iterable[tuple[str, int]]) -> bytes:
+def write_assignment(version: int, partitions: Iterable[tuple[str, int]]) -> bytes:
     """Encode an assignment (`ConsumerProtocolAssignment`)."""
     topics: dict[str, list[int]] = {}
-    for name, index in places:
+    for name, index in partitions:
         topics.setdefault(name, []).append(index)
     parts = [pack(">hi", version, len(topics))]
     for name, indexes in topics.items():
@@ -79,9 +79,9 @@ def write_assignment(version: int, places: Iterable[tuple[str, int]]) -> bytes:
     return b"".join([*parts, b"\xff\xff\xff\xff"])
 
 
-def _places(reader: Reader) -> list[tuple[str, int]]:
-    places = []
+def _partitions(reader: Reader) -> list[tuple[str, int]]:
+    partitions = []
     for _ in range(reader.count()):
         name = reader.string()
-        places += [(name, reader.int32()) for _ in range(reader.count())]
-    return places
+        partitions += [(name, reader.int32()) for _ in range(reader.count())]
+    return partitions

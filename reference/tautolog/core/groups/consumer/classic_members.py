@@ -55,10 +55,10 @@ class ClassicMembers:
         by_name = self._metadata.image.topics
         try:
             owned = owned_by(applicant.protocols[0][1])
-            places = {(by_name[topic].topic_id, index) for topic, index in owned if topic in by_name}
+            partitions = {(by_name[topic].topic_id, index) for topic, index in owned if topic in by_name}
             if holder is not None and holder != member_id:
                 self._heartbeats.replace(group, holder, member_id, classic=True)
-            _, current = self._heartbeats.advance(group, member_id, member, places)
+            _, current = self._heartbeats.advance(group, member_id, member, partitions)
         except RecordsError:
             return join_refused(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, applicant.member_id)
         except Refused as refused:

@@ -15,12 +15,13 @@ from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.members import Member
 from tautolog.core.groups.classic.subscription import read_assignment, topics_of, write_assignment
 from tautolog.core.groups.consumer.group import ConsumerGroup
-from tautolog.core.groups.epoch_member import Assignment, ClassicMember, Place, Subscription
+from tautolog.core.groups.epoch_member import Assignment, ClassicMember, Subscription
 from tautolog.core.groups.group import CONSUMER, LAST_EPOCH
 from tautolog.core.groups.records import group_key
 from tautolog.core.metadata.image import Image
 from tautolog.core.protections import Protection
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.topic_partition import TopicIdPartition
 
 
 def subscription_of(member: Member | Applicant, topics: Iterable[str]) -> Subscription:
@@ -66,7 +67,7 @@ def upgraded(
             for name, index in read_assignment(member.assignment)
             if name in image.topics and 0 <= index < len(image.topics[name].partitions)
         ]
-        if any(place in new.in_use for place in given):
+        if any(partition in new.in_use for partition in given):
             raise RecordsError("two members have the same partition")
         new.set_member(member.member_id, subscription_of(member, topics))
         new.set_target(member.member_id, frozenset(given))
@@ -113,11 +114,11 @@ def downgraded(group: ConsumerGroup, image: Image, wall_ms: int) -> ClassicGroup
     return new
 
 
-def encoded(member: Subscription, places: Iterable[Place], image: Image) -> bytes:
+def encoded(member: Subscription, partitions: Iterable[TopicIdPartition], image: Image) -> bytes:
     """Return partitions as the client of a classic member reads them."""
     assert member.classic is not None
     version = int.from_bytes(member.classic.protocols[0][1][:2], "big")
-    names = sorted((image.by_id[topic_id].name, index) for topic_id, index in places if topic_id in image.by_id)
+    names = sorted((image.by_id[topic_id].name, index) for topic_id, index in partitions if topic_id in image.by_id)
     return write_assignment(version, names)
 
 

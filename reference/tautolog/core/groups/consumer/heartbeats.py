@@ -19,12 +19,7 @@ from tautolog.core.groups.consumer.conversion import can_downgrade, downgraded, 
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.consumer.searches import Search
 from tautolog.core.groups.epoch_group import EpochGroup
-from tautolog.core.groups.epoch_member import (
-    Assignment,
-    Place,
-    Subscription,
-    by_topic,
-)
+from tautolog.core.groups.epoch_member import Assignment, Subscription, by_topic
 from tautolog.core.groups.exclusive_steps import ExclusiveSteps, identity, invalid_identity
 from tautolog.core.groups.heartbeat_steps import JOINING, Configs, Refused
 from tautolog.core.groups.records import group_key, group_value, too_long
@@ -40,6 +35,7 @@ from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import MayUse, Peer, Request
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.runtime import Runtime
+from tautolog.core.topic_partition import TopicIdPartition
 
 _CLIENT_CHOOSES_ID: Final = 1
 
@@ -110,7 +106,7 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
         joins = body.member_epoch == JOINING
         group = self._group(body.group_id, joins=joins)
         member_id = body.member_id or self.new_id()
-        owned = None if body.topic_partitions is None else _places(body.topic_partitions)
+        owned = None if body.topic_partitions is None else _partitions(body.topic_partitions)
         try:
             self._find_member(group, member_id, body, owned, self._config.get_int("group.consumer.max.size"))
             member = _subscription(group.members.get(member_id, Subscription()), body, client_host, client_id)
@@ -267,7 +263,7 @@ def _subscription(
     )
 
 
-def _places(topics: list[messages.ConsumerGroupHeartbeatRequestTopicPartitions]) -> frozenset[Place]:
+def _partitions(topics: list[messages.ConsumerGroupHeartbeatRequestTopicPartitions]) -> frozenset[TopicIdPartition]:
     return frozenset((topic.topic_id, index) for topic in topics for index in topic.partitions)
 
 

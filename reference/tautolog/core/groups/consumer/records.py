@@ -21,12 +21,13 @@ from enum import IntEnum
 from struct import Struct
 from typing import Final, NamedTuple
 
-from tautolog.core.groups.epoch_member import Assignment, ClassicMember, MemberState, Place, Subscription
+from tautolog.core.groups.epoch_member import Assignment, ClassicMember, MemberState, Subscription
 from tautolog.core.groups.reader import Reader
 from tautolog.core.messages._base import Buffer
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Pair
 from tautolog.core.records.varint import write_compact_bytes, write_compact_string, write_unsigned
+from tautolog.core.topic_partition import TopicIdPartition
 
 _INT16: Final = Struct(">h")
 _INT32: Final = Struct(">i")
@@ -119,13 +120,13 @@ def assignment_epoch_record(group_id: str, epoch: int, wall_ms: int) -> Pair:
     return encode_key(Kind.ASSIGNMENT_EPOCH, group_id), bytes(out)
 
 
-def target_record(group_id: str, member_id: str, places: Iterable[Place] | None) -> Pair:
+def target_record(group_id: str, member_id: str, partitions: Iterable[TopicIdPartition] | None) -> Pair:
     """The target assignment of a member, or a tombstone."""
     key = encode_key(Kind.TARGET, group_id, member_id)
-    if places is None:
+    if partitions is None:
         return key, None
     out = bytearray(_VERSION)
-    write_places(out, dict.fromkeys(places, 0), with_epochs=False)
+    write_topic_partitions(out, dict.fromkeys(partitions, 0), with_epochs=False)
     out.append(0)
     return key, bytes(out)
 
@@ -137,8 +138,8 @@ def assignment_record(group_id: str, member_id: str, current: Assignment | None)
         return key, None
     out = bytearray(_VERSION + _INT32.pack(current.epoch) + _INT32.pack(current.previous_epoch))
     out.append(current.state)
-    write_places(out, current.assigned, with_epochs=True)
-    write_places(out, current.revoking, with_epochs=True)
+    write_topic_partitions(out, current.assigned, with_epochs=True)
+    write_topic_partitions(out, current.revoking, with_epochs=True)
     out.append(0)
     return key, bytes(out)
 
@@ -167,10 +168,10 @@ def write_texts(out: bytearray, texts: tuple[str, ...]) -> None:
         write_compact_string(out, text)
 
 
-def write_places(out: bytearray, places: Mapping[Place, int], *, with_epochs: bool) -> None:
+def write_topic_partitions(out: bytearray, partitions: Mapping[TopicIdPartition, int], *, with_epochs: bool) -> None:
     """Write partitions, grouped by topic. The tagged field has their epochs (KIP-1251)."""
     topics: dict[bytes, list[tuple[int, int]]] = {}
-    for (topic_id, index), epoch in sorted(places.items()):
+    for (topic_id, index), epoch in sorted(partitions.items()):
         topics.setdefault(topic_id, []).append((index, epoch))
     write_unsigned(out, len(topics) + 1)
     for topic_id, parts in topics.items():
@@ -250,12 +251,12 @@ def _read_classic(raw: bytes) -> ClassicMember | None:
     return ClassicMember(session_timeout_ms, protocols)
 
 
-def read_target(raw: Buffer) -> frozenset[Place]:
+def read_target(raw: Buffer) -> frozenset[TopicIdPartition]:
     """Decode a target assignment."""
     reader = value_reader(raw)
-    places = frozenset(read_places(reader))
+    partitions = frozenset(read_topic_partitions(reader))
     reader.tagged()
-    return places
+    return partitions
 
 
 def read_assignment(raw: Buffer) -> Assignment:
@@ -264,7 +265,7 @@ def read_assignment(raw: Buffer) -> Assignment:
     epoch, previous_epoch, state = reader.int32(), reader.int32(), reader.int8()
     if state not in set(MemberState):
         raise RecordsError(f"a member in the state {state}")
-    assigned, revoking = read_places(reader), read_places(reader)
+    assigned, revoking = read_topic_partitions(reader), read_topic_partitions(reader)
     reader.tagged()
     return Assignment(epoch, previous_epoch, MemberState(state), assigned, revoking)
 
@@ -275,14 +276,14 @@ def read_matches(raw: Buffer) -> tuple[str, ...]:
     return tuple(reader.string() for _ in range(reader.count()))
 
 
-def read_places(reader: Reader) -> dict[Place, int]:
+def read_topic_partitions(reader: Reader) -> dict[TopicIdPartition, int]:
     """Read partitions with their epochs. Kafka before 4.3 wrote none; they are read as 0, which allows commits of each epoch."""
-    places: dict[Place, int] = {}
+    partitions: dict[TopicIdPartition, int] = {}
     for _ in range(reader.count()):
         topic_id = reader.uuid()
         parts = [reader.int32() for _ in range(reader.count())]
         tagged = Reader(reader.tagged().get(0, b"\0"))
         tagged.flexible = True
         epochs = [tagged.int32() for _ in range(tagged.count())]
-        places.update(zip([(topic_id, part) for part in parts], epochs or [0] * len(parts), strict=False))
-    return places
+        partitions.update(zip([(topic_id, part) for part in parts], epochs or [0] * len(parts), strict=False))
+    return partitions

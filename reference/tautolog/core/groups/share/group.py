@@ -59,7 +59,7 @@ class ShareGroup(EpochGroup):
     def reconcile(self, member_id: str, topics: AbstractSet[bytes]) -> None:
         """Give a member its target assignment, without the topics that it does not read any more."""
         current = self.assignments.get(member_id, NOTHING)
-        assigned = {place: 0 for place in sorted(self.targets.get(member_id, ())) if place[0] in topics}
+        assigned = {partition: 0 for partition in sorted(self.targets.get(member_id, ())) if partition[0] in topics}
         previous = current.previous_epoch if current.epoch == self.assignment_epoch else current.epoch
         new = Assignment(self.assignment_epoch, previous, assigned=assigned)
         if new != current:

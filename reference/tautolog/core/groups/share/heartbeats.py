@@ -20,7 +20,7 @@ from tautolog.core.backlog import Attempt, Backlog
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.assignors import Readers, Target, assign_shared
-from tautolog.core.groups.epoch_member import LEFT, NOTHING, Place, Subscription, by_topic
+from tautolog.core.groups.epoch_member import LEFT, NOTHING, Subscription, by_topic
 from tautolog.core.groups.heartbeat_steps import JOINING, Configs, HeartbeatSteps, Refused
 from tautolog.core.groups.records import too_long
 from tautolog.core.groups.share.group import ShareGroup
@@ -39,6 +39,7 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.partitioned import unlink
 from tautolog.core.runtime import Runtime
 from tautolog.core.slices import ENTRY, RECORD
+from tautolog.core.topic_partition import TopicIdPartition
 
 NO_OFFSET: Final = -1
 """`share.auto.offset.reset` chooses the start offset."""
@@ -62,7 +63,7 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
     ) -> None:
         super().__init__(runtime, metadata, config, groups, journal)
         self._states = states
-        self._asked: dict[ShareGroup, set[Place]] = {}  # partitions whose initialization has no answer yet
+        self._asked: dict[ShareGroup, set[TopicIdPartition]] = {}  # partitions whose initialization has no answer yet
         self._groups_of: dict[bytes, dict[str, None]] = {}  # by topic id
         self._orphans = Backlog(runtime, "the removal of share-partitions", self._remove_orphans, journal.reload)
 
@@ -173,37 +174,43 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
         """See `HeartbeatSteps.check_topics`. Initialized partitions that nobody has are also a change."""
         if not changed and group.group_id not in self._checked and group.epoch == group.assignment_epoch:
             subscribed = group.subscribed()
-            readable = {place for place in self._assignable(group) if group.partitions.names[place[0]] in subscribed}
+            readable = {
+                partition for partition in self._assignable(group) if group.partitions.names[partition[0]] in subscribed
+            }
             changed = not readable <= frozenset().union(*group.targets.values())
         super().check_topics(group, changed=changed)
 
-    def _assignable(self, group: ShareGroup) -> set[Place]:
+    def _assignable(self, group: ShareGroup) -> set[TopicIdPartition]:
         by_id = self._metadata.image.by_id
-        return {place for place in group.partitions.initialized if place[0] in by_id}
+        return {partition for partition in group.partitions.initialized if partition[0] in by_id}
 
     def _targets(self, group: ShareGroup, readers: Readers) -> Target:
         return assign_shared(readers, self._assignable(group), group.targets)
 
     # -- the states of the share-partitions
 
-    def _missing(self, group: ShareGroup) -> set[Place]:
+    def _missing(self, group: ShareGroup) -> set[TopicIdPartition]:
         """Return the partitions that members read, but whose state is neither there nor requested."""
         topics = self._metadata.image.topics
         known = [topics[name] for name in group.subscribed() if name in topics]
         wanted = {(topic.topic_id, index) for topic in known for index in range(len(topic.partitions))}
         return wanted - group.partitions.initialized - self._asked.get(group, set())
 
-    def _names(self, places: AbstractSet[Place]) -> dict[bytes, str]:
-        return {topic_id: self._metadata.image.by_id[topic_id].name for topic_id, _ in places}
+    def _names(self, partitions: AbstractSet[TopicIdPartition]) -> dict[bytes, str]:
+        return {topic_id: self._metadata.image.by_id[topic_id].name for topic_id, _ in partitions}
 
-    def initialize(self, group: ShareGroup, starts: Mapping[Place, int], then: Callable[[Errors], None]) -> ErrorCode:
+    def initialize(
+        self, group: ShareGroup, starts: Mapping[TopicIdPartition, int], then: Callable[[Errors], None]
+    ) -> ErrorCode:
         """Set start offsets. `then` gets the errors, unless the group cannot be written now."""
         error = self.set_partitions(group, group.partitions.initialize(starts.keys(), self._names(starts.keys())))
         if not error:
             self._initialize(group, starts, then)
         return error
 
-    def _initialize(self, group: ShareGroup, starts: Mapping[Place, int], then: Callable[[Errors], None]) -> None:
+    def _initialize(
+        self, group: ShareGroup, starts: Mapping[TopicIdPartition, int], then: Callable[[Errors], None]
+    ) -> None:
         self._asked.setdefault(group, set()).update(starts)
         self._states.initialize(group.group_id, group.epoch, starts, partial(self._initialized, group, then))
 
@@ -214,7 +221,7 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
             self._asked[group] = asked
         error = ErrorCode.NOT_COORDINATOR
         if self._groups.get(group.group_id) is group:  # it was not deleted, and has not moved
-            done = {place for place, failed in errors.items() if not failed}
+            done = {partition for partition, failed in errors.items() if not failed}
             error = self.set_partitions(group, group.partitions.answered(errors.keys(), done))
         then(dict.fromkeys(errors, error) if error else errors)
 

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, TypeAlias, cast
 
 from tautolog.core.channel import BrokerChannel
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.epoch_member import Place, by_topic
+from tautolog.core.groups.epoch_member import by_topic
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.share.heartbeats import NO_OFFSET, ShareHeartbeats
 from tautolog.core.groups.share.states import Errors, ShareStates, Summaries
@@ -27,6 +27,7 @@ from tautolog.core.messages.list_offsets import (
 )
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Outcome
+from tautolog.core.topic_partition import TopicIdPartition
 
 LIST_OFFSETS: Final = 2, (11, 11)
 CHANNEL: Final = "end-offsets"
@@ -43,7 +44,7 @@ class Start(NamedTuple):
     error: ErrorCode = ErrorCode.NONE
 
 
-Starts: TypeAlias = dict[Place, Start]
+Starts: TypeAlias = dict[TopicIdPartition, Start]
 
 
 class ShareOffsets:
@@ -67,42 +68,48 @@ class ShareOffsets:
 
     # -- describe
 
-    def describe(self, group_id: str, places: Collection[Place], then: Callable[[Starts], None]) -> None:
+    def describe(self, group_id: str, partitions: Collection[TopicIdPartition], then: Callable[[Starts], None]) -> None:
         """Find the start offsets of share-partitions, and their lags. Partitions that do not exist cost no request."""
         by_id = self._metadata.image.by_id
-        existing = [place for place in places if place[0] in by_id and 0 <= place[1] < len(by_id[place[0]].partitions)]
+        existing = [
+            partition
+            for partition in partitions
+            if partition[0] in by_id and 0 <= partition[1] < len(by_id[partition[0]].partitions)
+        ]
 
         def read(summaries: Summaries) -> None:
-            starts = dict.fromkeys(places, Start(error=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))
-            finished: dict[Place, int] = {}
-            for place, summary in summaries.items():
+            starts = dict.fromkeys(partitions, Start(error=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))
+            finished: dict[TopicIdPartition, int] = {}
+            for partition, summary in summaries.items():
                 if isinstance(summary, ErrorCode):
-                    starts[place] = Start(error=summary)
+                    starts[partition] = Start(error=summary)
                     continue
-                starts[place] = Start(summary.start_offset, summary.leader_epoch)
+                starts[partition] = Start(summary.start_offset, summary.leader_epoch)
                 if NO_OFFSET not in {summary.start_offset, summary.delivery_complete_count}:
-                    finished[place] = summary.start_offset + summary.delivery_complete_count
+                    finished[partition] = summary.start_offset + summary.delivery_complete_count
 
-            def found(ends: dict[Place, int | ErrorCode]) -> None:
-                for place, end in ends.items():
+            def found(ends: dict[TopicIdPartition, int | ErrorCode]) -> None:
+                for partition, end in ends.items():
                     if isinstance(end, ErrorCode):
-                        starts[place] = Start(error=end)
+                        starts[partition] = Start(error=end)
                     else:
-                        starts[place] = starts[place]._replace(lag=end - finished[place])
+                        starts[partition] = starts[partition]._replace(lag=end - finished[partition])
                 then(starts)
 
             self.find_ends(list(finished), found)
 
         self._states.read(group_id, existing, read)
 
-    def find_ends(self, places: list[Place], then: Callable[[dict[Place, int | ErrorCode]], None]) -> None:
+    def find_ends(
+        self, partitions: list[TopicIdPartition], then: Callable[[dict[TopicIdPartition, int | ErrorCode]], None]
+    ) -> None:
         """Ask the leaders for the ends of partitions."""
-        ends: dict[Place, int | ErrorCode] = dict.fromkeys(places, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        ends: dict[TopicIdPartition, int | ErrorCode] = dict.fromkeys(partitions, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         known = self._metadata.image.by_id
-        names = {topic_id: known[topic_id].name for topic_id, _ in places if topic_id in known}
+        names = {topic_id: known[topic_id].name for topic_id, _ in partitions if topic_id in known}
         ids = {name: topic_id for topic_id, name in names.items()}
-        by_leader: dict[int, list[Place]] = {}
-        for topic_id, index in places:
+        by_leader: dict[int, list[TopicIdPartition]] = {}
+        for topic_id, index in partitions:
             if topic_id in names and index < len(known[topic_id].partitions):  # new partitions may be unknown here
                 by_leader.setdefault(known[topic_id].partitions[index].leader, []).append((topic_id, index))
         if not by_leader:
@@ -140,7 +147,7 @@ class ShareOffsets:
             return ErrorCode.GROUP_ID_NOT_FOUND
         return group if group.is_empty() else ErrorCode.NON_EMPTY_GROUP
 
-    def alter(self, group_id: str, starts: Mapping[Place, int], then: Callable[[Errors], None]) -> ErrorCode:
+    def alter(self, group_id: str, starts: Mapping[TopicIdPartition, int], then: Callable[[Errors], None]) -> ErrorCode:
         """Set start offsets. The group is created if it does not exist."""
         group = self.find_empty(group_id)
         if group is ErrorCode.GROUP_ID_NOT_FOUND and group_id not in self._groups:
@@ -160,9 +167,9 @@ class ShareOffsets:
         by_id = self._metadata.image.by_id
         known = group.partitions
         existing = topics & by_id.keys()
-        places = {place for place in known.initialized | known.initializing if place[0] in existing}
+        partitions = {partition for partition in known.initialized | known.initializing if partition[0] in existing}
         for topic_id in known.deleting & existing:
-            places |= {(topic_id, index) for index in range(len(by_id[topic_id].partitions))}
+            partitions |= {(topic_id, index) for index in range(len(by_id[topic_id].partitions))}
 
         def deleted(errors: Errors) -> None:
             results = dict.fromkeys(sorted(topics), ErrorCode.NONE)
@@ -174,7 +181,7 @@ class ShareOffsets:
 
         error = self._heartbeats.set_partitions(group, known.delete(topics))
         if not error:
-            self._states.delete(group.group_id, sorted(places), deleted)
+            self._states.delete(group.group_id, sorted(partitions), deleted)
         return error
 
     def delete_all(self, group_ids: Collection[str], then: Callable[[dict[str, ErrorCode]], None]) -> None:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 from typing import NamedTuple
 
-from tautolog.core.groups.epoch_member import Place
+from tautolog.core.topic_partition import TopicIdPartition
 
 
 class SharePartitions(NamedTuple):
@@ -18,20 +18,24 @@ class SharePartitions(NamedTuple):
     All partitions of a topic in `deleting` are deleted. `names` has the names of all topics here.
     """
 
-    initializing: frozenset[Place] = frozenset()
-    initialized: frozenset[Place] = frozenset()
+    initializing: frozenset[TopicIdPartition] = frozenset()
+    initialized: frozenset[TopicIdPartition] = frozenset()
     deleting: frozenset[bytes] = frozenset()
     names: Mapping[bytes, str] = {}
 
-    def initialize(self, places: AbstractSet[Place], names: Mapping[bytes, str]) -> SharePartitions:
+    def initialize(self, partitions: AbstractSet[TopicIdPartition], names: Mapping[bytes, str]) -> SharePartitions:
         """The share coordinator gets a request for these partitions."""
-        deleting = self.deleting - {topic_id for topic_id, _ in places}
-        return _tidy(SharePartitions(self.initializing | places, self.initialized, deleting, {**self.names, **names}))
+        deleting = self.deleting - {topic_id for topic_id, _ in partitions}
+        return _tidy(
+            SharePartitions(self.initializing | partitions, self.initialized, deleting, {**self.names, **names})
+        )
 
-    def answered(self, places: AbstractSet[Place], done: AbstractSet[Place]) -> SharePartitions:
+    def answered(
+        self, partitions: AbstractSet[TopicIdPartition], done: AbstractSet[TopicIdPartition]
+    ) -> SharePartitions:
         """The share coordinator has answered for these partitions, and those in `done` have a state now."""
         initialized = self.initialized | (self.initializing & done)  # a topic may be deleted in the meantime
-        return _tidy(self._replace(initializing=self.initializing - places, initialized=initialized))
+        return _tidy(self._replace(initializing=self.initializing - partitions, initialized=initialized))
 
     def delete(self, topics: AbstractSet[bytes]) -> SharePartitions:
         """The share coordinator gets a request to delete the states of these topics."""
@@ -43,8 +47,8 @@ class SharePartitions(NamedTuple):
 
     def without(self, topics: AbstractSet[bytes]) -> SharePartitions:
         """Return the share-partitions of the other topics."""
-        initializing = frozenset(place for place in self.initializing if place[0] not in topics)
-        initialized = frozenset(place for place in self.initialized if place[0] not in topics)
+        initializing = frozenset(partition for partition in self.initializing if partition[0] not in topics)
+        initialized = frozenset(partition for partition in self.initialized if partition[0] not in topics)
         return _tidy(SharePartitions(initializing, initialized, self.deleting - topics, self.names))
 
 

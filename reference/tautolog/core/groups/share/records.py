@@ -21,18 +21,19 @@ from tautolog.core.groups.consumer.records import (
     ConsumerKey,
     Kind,
     encode_key,
-    read_places,
+    read_topic_partitions,
     value_reader,
-    write_places,
     write_texts,
+    write_topic_partitions,
 )
-from tautolog.core.groups.epoch_member import Assignment, MemberState, Place, Subscription, by_topic
+from tautolog.core.groups.epoch_member import Assignment, MemberState, Subscription, by_topic
 from tautolog.core.groups.reader import Reader
 from tautolog.core.groups.share.partitions import SharePartitions
 from tautolog.core.messages._base import Buffer
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Pair
 from tautolog.core.records.varint import write_compact_string, write_unsigned
+from tautolog.core.topic_partition import TopicIdPartition
 
 _INT32: Final = Struct(">i")
 _EPOCHS: Final = Struct(">hii")
@@ -83,9 +84,9 @@ def assignment_epoch_record(group_id: str, epoch: int, wall_ms: int) -> Pair:
     return encode_key(_ASSIGNMENT_EPOCH, group_id), value
 
 
-def target_record(group_id: str, member_id: str, places: Iterable[Place] | None) -> Pair:
+def target_record(group_id: str, member_id: str, partitions: Iterable[TopicIdPartition] | None) -> Pair:
     """The target assignment of a member, or a tombstone."""
-    _, value = consumer_records.target_record(group_id, member_id, places)
+    _, value = consumer_records.target_record(group_id, member_id, partitions)
     return encode_key(_TARGET, group_id, member_id), value
 
 
@@ -96,7 +97,7 @@ def assignment_record(group_id: str, member_id: str, current: Assignment | None)
         return key, None
     out = bytearray(_EPOCHS.pack(0, current.epoch, current.previous_epoch))
     out.append(current.state)
-    write_places(out, current.assigned, with_epochs=False)
+    write_topic_partitions(out, current.assigned, with_epochs=False)
     out.append(0)
     return key, bytes(out)
 
@@ -123,8 +124,8 @@ def group_tombstones(group_id: str) -> list[Pair]:
     return [(encode_key(kind, group_id), None) for kind in (_ASSIGNMENT_EPOCH, _PARTITIONS, _EPOCH_KEY)]
 
 
-def _write_topics(out: bytearray, places: Iterable[Place], names: Mapping[bytes, str]) -> None:
-    topics = by_topic(places)
+def _write_topics(out: bytearray, partitions: Iterable[TopicIdPartition], names: Mapping[bytes, str]) -> None:
+    topics = by_topic(partitions)
     write_unsigned(out, len(topics) + 1)
     for topic_id, parts in topics.items():
         out += topic_id
@@ -171,7 +172,7 @@ def read_assignment(raw: Buffer) -> Assignment:
     epoch, previous_epoch, state = reader.int32(), reader.int32(), reader.int8()
     if state not in set(MemberState):
         raise RecordsError(f"a member in the state {state}")
-    assigned = read_places(reader)
+    assigned = read_topic_partitions(reader)
     reader.tagged()
     return Assignment(epoch, previous_epoch, MemberState(state), assigned)
 
@@ -191,11 +192,11 @@ def read_partitions(raw: Buffer) -> SharePartitions:
     return SharePartitions(initializing, initialized, frozenset(deleting), names)
 
 
-def _read_topics(reader: Reader, names: dict[bytes, str]) -> frozenset[Place]:
-    places: set[Place] = set()
+def _read_topics(reader: Reader, names: dict[bytes, str]) -> frozenset[TopicIdPartition]:
+    partitions: set[TopicIdPartition] = set()
     for _ in range(reader.count()):
         topic_id = reader.uuid()
         names[topic_id] = reader.string()
-        places.update((topic_id, reader.int32()) for _ in range(reader.count()))
+        partitions.update((topic_id, reader.int32()) for _ in range(reader.count()))
         reader.tagged()
-    return frozenset(places)
+    return frozenset(partitions)

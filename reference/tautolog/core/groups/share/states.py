@@ -12,7 +12,6 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.epoch_member import Place
 from tautolog.core.journal import Journal
 from tautolog.core.messages import delete_share_group_state as deleting
 from tautolog.core.messages import initialize_share_group_state as initializing
@@ -22,13 +21,14 @@ from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.share.records import Key
 from tautolog.core.share.states import States
 from tautolog.core.topic_creation import TopicCreation
+from tautolog.core.topic_partition import TopicIdPartition
 
 INITIALIZE: Final = 83, (0, 0)
 DELETE: Final = 86, (0, 0)
 READ_SUMMARY: Final = 87, (1, 1)
 
-Errors: TypeAlias = dict[Place, ErrorCode]
-Summaries: TypeAlias = dict[Place, reading.PartitionResult | ErrorCode]
+Errors: TypeAlias = dict[TopicIdPartition, ErrorCode]
+Summaries: TypeAlias = dict[TopicIdPartition, reading.PartitionResult | ErrorCode]
 
 
 class ShareStates:
@@ -42,7 +42,7 @@ class ShareStates:
         """The changes without an answer, by API key and group id. A group can be loaded or created again in the meantime."""
 
     def initialize(
-        self, group_id: str, state_epoch: int, starts: Mapping[Place, int], then: Callable[[Errors], None]
+        self, group_id: str, state_epoch: int, starts: Mapping[TopicIdPartition, int], then: Callable[[Errors], None]
     ) -> None:
         """Set the start offsets of share-partitions. The offset -1 means that `share.auto.offset.reset` chooses it."""
         bodies = {}
@@ -52,10 +52,10 @@ class ShareStates:
             bodies[topic_id, index] = initializing.InitializeShareGroupStateRequest(group_id, [data])
         self._change(INITIALIZE, group_id, bodies, then)
 
-    def delete(self, group_id: str, places: Iterable[Place], then: Callable[[Errors], None]) -> None:
+    def delete(self, group_id: str, partitions: Iterable[TopicIdPartition], then: Callable[[Errors], None]) -> None:
         """Delete the states of share-partitions."""
         bodies = {}
-        for topic_id, index in places:
+        for topic_id, index in partitions:
             data = deleting.DeleteStateData(topic_id, [deleting.PartitionData(index)])
             bodies[topic_id, index] = deleting.DeleteShareGroupStateRequest(group_id, [data])
         self._change(DELETE, group_id, bodies, then)
@@ -68,10 +68,10 @@ class ShareStates:
         """Whether a deletion for this group has no answer yet. It would also delete a state that is initialized now."""
         return (DELETE[0], group_id) in self._open
 
-    def read(self, group_id: str, places: Iterable[Place], then: Callable[[Summaries], None]) -> None:
+    def read(self, group_id: str, partitions: Iterable[TopicIdPartition], then: Callable[[Summaries], None]) -> None:
         """Read the start offsets of share-partitions."""
         bodies = {}
-        for topic_id, index in places:
+        for topic_id, index in partitions:
             data = reading.ReadStateSummaryData(topic_id, [reading.PartitionData(index, -1)])
             bodies[topic_id, index] = reading.ReadShareGroupStateSummaryRequest(group_id, [data])
         self._send(READ_SUMMARY, group_id, bodies, then)
@@ -80,12 +80,12 @@ class ShareStates:
         self,
         api: tuple[int, tuple[int, int]],
         group_id: str,
-        bodies: Mapping[Place, Message],
+        bodies: Mapping[TopicIdPartition, Message],
         then: Callable[[Errors], None],
     ) -> None:
         change = api[0], group_id
 
-        def done(results: dict[Place, Any]) -> None:
+        def done(results: dict[TopicIdPartition, Any]) -> None:
             self._open[change] -= 1
             if not self._open[change]:
                 del self._open[change]
@@ -104,25 +104,27 @@ class ShareStates:
         self,
         api: tuple[int, tuple[int, int]],
         group_id: str,
-        bodies: Mapping[Place, Message],
-        then: Callable[[dict[Place, Any]], None],
+        bodies: Mapping[TopicIdPartition, Message],
+        then: Callable[[dict[TopicIdPartition, Any]], None],
     ) -> None:
-        results: dict[Place, Any] = {}
+        results: dict[TopicIdPartition, Any] = {}
         coordinates = partial(self._journal.check, group_id)
 
-        def answered(place: Place, result: object) -> None:
-            results[place] = result
+        def answered(partition: TopicIdPartition, result: object) -> None:
+            results[partition] = result
             if len(results) == len(bodies):
                 then(results)
 
         def send(_: object) -> None:
             if not bodies:
                 then(results)
-            for place, body in bodies.items():
-                self._states.send(Key(group_id, *place), api, body, partial(answered, place), coordinates)
+            for partition, body in bodies.items():
+                self._states.send(Key(group_id, *partition), api, body, partial(answered, partition), coordinates)
 
         self._topic_creation.create([SHARE_STATE_TOPIC], send)
 
 
-def _errors(results: dict[Place, Any]) -> Errors:
-    return {place: result if isinstance(result, ErrorCode) else ErrorCode.NONE for place, result in results.items()}
+def _errors(results: dict[TopicIdPartition, Any]) -> Errors:
+    return {
+        partition: result if isinstance(result, ErrorCode) else ErrorCode.NONE for partition, result in results.items()
+    }

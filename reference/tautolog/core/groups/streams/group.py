@@ -14,7 +14,7 @@ from functools import partial
 from typing import ClassVar, Final
 
 from tautolog.core.groups.consumer.records import ConsumerKey, Kind
-from tautolog.core.groups.epoch_member import Assignment, Place, Subscription
+from tautolog.core.groups.epoch_member import Assignment, Subscription
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.streams import records as streams_records
 from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, in_role, task
@@ -24,6 +24,7 @@ from tautolog.core.messages.streams_group_heartbeat import TaskOffset, Topology
 from tautolog.core.messages.streams_group_topology_description_update import TopologyDescription
 from tautolog.core.partitioned import unlink
 from tautolog.core.protections import Protection
+from tautolog.core.topic_partition import TopicIdPartition
 
 NO_TOPOLOGY: Final = Topology()
 
@@ -70,11 +71,11 @@ class StreamsGroup(ExclusiveGroup):
         """See `Group.is_subscribed`."""
         return bool(self.members) and any(topic in inputs(part) for part in self.topology.subtopologies)
 
-    def may_commit(self, member_id: str, epoch: int, places: Iterable[Place]) -> bool:
+    def may_commit(self, member_id: str, epoch: int, given: Iterable[TopicIdPartition]) -> bool:
         """See `ExclusiveGroup.may_commit`. The member must have the active tasks that read these partitions."""
-        readers, places = self.configured.readers, list(places)
-        tasks = [task(readers[topic_id], index) for topic_id, index in places if topic_id in readers]
-        return len(tasks) == len(places) and super().may_commit(member_id, epoch, tasks)
+        readers, given = self.configured.readers, list(given)
+        tasks = [task(readers[topic_id], index) for topic_id, index in given if topic_id in readers]
+        return len(tasks) == len(given) and super().may_commit(member_id, epoch, tasks)
 
     # -- changes
 
@@ -112,23 +113,27 @@ class StreamsGroup(ExclusiveGroup):
     # -- reconciliation
 
     def _next(
-        self, member_id: str, current: Assignment, target: frozenset[Place], owned: AbstractSet[Place] | None
+        self,
+        member_id: str,
+        current: Assignment,
+        target: frozenset[TopicIdPartition],
+        owned: AbstractSet[TopicIdPartition] | None,
     ) -> Assignment:
-        promoted = {in_role(place, STANDBY) for place in target} & current.assigned.keys()
+        promoted = {in_role(task, STANDBY) for task in target} & current.assigned.keys()
         new = super()._next(member_id, current, target | promoted, owned)
-        demoted = {in_role(place, STANDBY) for place in new.revoking} & target
-        active = {place: epoch for place, epoch in new.assigned.items() if place[0].startswith(ACTIVE)}
-        standby = [place for place in sorted(demoted.union(new.assigned)) if in_role(place, ACTIVE) not in active]
+        demoted = {in_role(task, STANDBY) for task in new.revoking} & target
+        active = {task: epoch for task, epoch in new.assigned.items() if task[0].startswith(ACTIVE)}
+        standby = [task for task in sorted(demoted.union(new.assigned)) if in_role(task, ACTIVE) not in active]
         return new._replace(assigned=active | dict.fromkeys(standby, 0))
 
-    def _free(self, place: Place, member_id: str) -> bool:
-        if place[0].startswith(ACTIVE) and not super()._free(place, member_id):
+    def _free(self, task: TopicIdPartition, member_id: str) -> bool:
+        if task[0].startswith(ACTIVE) and not super()._free(task, member_id):
             return False
         process_id = self.members[member_id].process.process_id
         return not any(
-            in_role(place, role) in places
+            in_role(task, role) in tasks
             for other in self.threads[process_id]
             if other != member_id and (current := self.assignments.get(other)) is not None
-            for places in (current.assigned, current.revoking)
+            for tasks in (current.assigned, current.revoking)
             for role in (ACTIVE, STANDBY)
         )

@@ -16,7 +16,7 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.assignors import Readers, Target
 from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.rebalances import Rebalances
-from tautolog.core.groups.epoch_member import Place, Process, Subscription
+from tautolog.core.groups.epoch_member import Process, Subscription
 from tautolog.core.groups.exclusive_steps import ExclusiveSteps, identity, invalid_identity
 from tautolog.core.groups.heartbeat_steps import JOINING, Configs, Refused
 from tautolog.core.groups.records import group_key
@@ -49,6 +49,7 @@ from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import MayUse, Peer, Request
 from tautolog.core.runtime import Runtime
 from tautolog.core.topic_creation import TopicCreation
+from tautolog.core.topic_partition import TopicIdPartition
 
 _ASK_AGAIN_MS: Final = 30_000
 _SOURCE, _PROCESSOR, _SINK = 1, 2, 3
@@ -302,16 +303,16 @@ def _check_request(body: StreamsGroupHeartbeatRequest) -> None:
         raise Refused(ErrorCode.STREAMS_INVALID_TOPOLOGY, problem)
 
 
-def _owned(group: StreamsGroup, body: StreamsGroupHeartbeatRequest) -> frozenset[Place] | None:
+def _owned(group: StreamsGroup, body: StreamsGroupHeartbeatRequest) -> frozenset[TopicIdPartition] | None:
     """Return the tasks that the member has. Raise `Refused` if the topology has no such task, and the member never got it."""
     if body.active_tasks is None:
         return None
     owned = frozenset(tasks_in(body.active_tasks, ACTIVE) + tasks_in(body.standby_tasks, STANDBY))
     tasks = group.configured
-    unknown = {in_role(place, ACTIVE) for place in owned}.difference(tasks.stateful, tasks.stateless)
+    unknown = {in_role(task, ACTIVE) for task in owned}.difference(tasks.stateful, tasks.stateless)
     current = group.assignments.get(body.member_id)
     if unknown and current is not None and tasks.status is None:
-        unknown -= {in_role(place, ACTIVE) for place in (*current.assigned, *current.revoking)}
+        unknown -= {in_role(task, ACTIVE) for task in (*current.assigned, *current.revoking)}
         if unknown:
             raise Refused(ErrorCode.INVALID_REQUEST, "Invalid heartbeat: a task is not in the topology.")
     return owned
@@ -343,10 +344,10 @@ def _endpoints(group: StreamsGroup) -> list[messages.EndpointToPartitions]:
     """Return the partitions of each member that has an endpoint. Applications use them to find the state of a key."""
     topics = {part.subtopology_id: streams_topology.inputs(part) for part in group.topology.subtopologies}
 
-    def partitions(places: Iterable[Place], role: bytes) -> list[messages.TopicPartition]:
+    def partitions(tasks: Iterable[TopicIdPartition], role: bytes) -> list[messages.TopicPartition]:
         return [
             messages.TopicPartition(topic, existing)
-            for name, indexes in by_subtopology(places, role)
+            for name, indexes in by_subtopology(tasks, role)
             for topic in topics.get(name, ())
             if (existing := [index for index in indexes if index < group.configured.sizes.get(topic, 0)])
         ]

@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from tautolog.core.groups.consumer import records as consumer_records
 from tautolog.core.groups.consumer.records import ConsumerKey, Kind, encode_key
-from tautolog.core.groups.epoch_member import Assignment, MemberState, Place, Process, Subscription
+from tautolog.core.groups.epoch_member import Assignment, MemberState, Process, Subscription
 from tautolog.core.groups.reader import Reader, answerable
 from tautolog.core.groups.streams import topology as streams_topology
 from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, by_subtopology, task, tasks_in
@@ -28,6 +28,7 @@ from tautolog.core.records import fields
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.fields import INT8, INT16, INT32, INT32S, INT64, UINT16, Layout
 from tautolog.core.records.record import Pair
+from tautolog.core.topic_partition import TopicIdPartition
 
 _VERSION: Final = b"\0\0"
 _TYPES: Final = {
@@ -138,12 +139,14 @@ def _value(kinds: Iterable[fields.Kind], *values: object) -> bytes:
     return bytes(out) + b"\0"
 
 
-def _task_ids(places: Iterable[Place], epochs: Mapping[Place, int] | None = None) -> list[list[_TaskIds]]:
+def _task_ids(
+    tasks: Iterable[TopicIdPartition], epochs: Mapping[TopicIdPartition, int] | None = None
+) -> list[list[_TaskIds]]:
     active = [
         _TaskIds(name, indexes, [] if epochs is None else [epochs[task(name, index)] for index in indexes])
-        for name, indexes in by_subtopology(places, ACTIVE)
+        for name, indexes in by_subtopology(tasks, ACTIVE)
     ]
-    return [active, [_TaskIds(*ids) for ids in by_subtopology(places, STANDBY)], []]
+    return [active, [_TaskIds(*ids) for ids in by_subtopology(tasks, STANDBY)], []]
 
 
 def epoch_record(group_id: str, epoch: int, topics_hash: int) -> Pair:
@@ -166,9 +169,9 @@ def assignment_epoch_record(group_id: str, epoch: int, wall_ms: int) -> Pair:
     return _key(Kind.ASSIGNMENT_EPOCH, group_id), consumer_records.assignment_epoch_record(group_id, epoch, wall_ms)[1]
 
 
-def target_record(group_id: str, member_id: str, places: Iterable[Place] | None) -> Pair:
+def target_record(group_id: str, member_id: str, tasks: Iterable[TopicIdPartition] | None) -> Pair:
     """The target assignment of a member, or a tombstone."""
-    return _key(Kind.TARGET, group_id, member_id), None if places is None else _value(_TARGET, *_task_ids(list(places)))
+    return _key(Kind.TARGET, group_id, member_id), None if tasks is None else _value(_TARGET, *_task_ids(list(tasks)))
 
 
 def assignment_record(group_id: str, member_id: str, current: Assignment | None) -> Pair:
@@ -176,7 +179,7 @@ def assignment_record(group_id: str, member_id: str, current: Assignment | None)
     key = _key(Kind.ASSIGNMENT, group_id, member_id)
     if current is None:
         return key, None
-    tasks = [ids for places in (current.assigned, current.revoking) for ids in _task_ids(places, places)]
+    tasks = [ids for given in (current.assigned, current.revoking) for ids in _task_ids(given, given)]
     return key, _value(_ASSIGNMENT, current.epoch, current.previous_epoch, current.state + 1, *tasks)
 
 
@@ -210,11 +213,11 @@ def _read(kinds: Iterable[fields.Kind], raw: Buffer) -> list[Any]:
     return values
 
 
-def _places(active: list[_TaskIds], standby: list[_TaskIds], warmup: list[_TaskIds]) -> dict[Place, int]:
-    places = dict.fromkeys(tasks_in(active, ACTIVE) + tasks_in(standby + warmup, STANDBY), 0)
+def _tasks(active: list[_TaskIds], standby: list[_TaskIds], warmup: list[_TaskIds]) -> dict[TopicIdPartition, int]:
+    tasks = dict.fromkeys(tasks_in(active, ACTIVE) + tasks_in(standby + warmup, STANDBY), 0)
     for ids in active:
-        places.update(zip(tasks_in([ids], ACTIVE), ids.epochs or (), strict=False))
-    return places
+        tasks.update(zip(tasks_in([ids], ACTIVE), ids.epochs or (), strict=False))
+    return tasks
 
 
 def read_epoch(raw: Buffer) -> tuple[int, int]:
@@ -233,9 +236,9 @@ def read_member(raw: Buffer) -> Subscription:
     return Subscription(*identity)._replace(rebalance_timeout_ms=timeout_ms, process=process)
 
 
-def read_target(raw: Buffer) -> frozenset[Place]:
+def read_target(raw: Buffer) -> frozenset[TopicIdPartition]:
     """Decode a target assignment."""
-    return frozenset(_places(*_read(_TARGET, raw)))
+    return frozenset(_tasks(*_read(_TARGET, raw)))
 
 
 def read_assignment(raw: Buffer) -> Assignment:
@@ -243,7 +246,7 @@ def read_assignment(raw: Buffer) -> Assignment:
     epoch, previous_epoch, state, *tasks = _read(_ASSIGNMENT, raw)
     if state - 1 not in set(MemberState):
         raise RecordsError(f"a member in the state {state}")
-    return Assignment(epoch, previous_epoch, MemberState(state - 1), _places(*tasks[:3]), _places(*tasks[3:]))
+    return Assignment(epoch, previous_epoch, MemberState(state - 1), _tasks(*tasks[:3]), _tasks(*tasks[3:]))
 
 
 def read_topology(raw: Buffer) -> Topology:

@@ -12,12 +12,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
-from tautolog.core.groups.epoch_member import Place
 from tautolog.core.groups.streams.tasks import task
 from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig
 from tautolog.core.messages.streams_group_heartbeat import Subtopology, TopicInfo, Topology
 from tautolog.core.metadata import names
 from tautolog.core.metadata.image import Topic
+from tautolog.core.topic_partition import TopicIdPartition
 
 
 class StatusCode(IntEnum):
@@ -41,8 +41,8 @@ class Configured(NamedTuple):
     missing: Sequence[CreatableTopic] = ()
     sizes: Mapping[str, int] = {}
     """The number of partitions of each topic."""
-    stateful: Sequence[Place] = ()
-    stateless: Sequence[Place] = ()
+    stateful: Sequence[TopicIdPartition] = ()
+    stateless: Sequence[TopicIdPartition] = ()
 
 
 def inputs(part: Subtopology) -> list[str]:
@@ -106,8 +106,8 @@ def configure(topology: Topology, topics: Mapping[str, Topic]) -> Configured:
     if absent := [name for name in internal if name not in topics]:
         status = StatusCode.MISSING_INTERNAL_TOPICS, f"Internal topics are missing: {_some(absent)}."
         return Configured(readers, status, [_creatable(internal[name], sizes[name]) for name in absent])
-    stateful: list[Place] = []
-    stateless: list[Place] = []
+    stateful: list[TopicIdPartition] = []
+    stateless: list[TopicIdPartition] = []
     for part, count in zip(parts, counts, strict=True):
         tasks = stateful if part.state_changelog_topics else stateless
         tasks += [task(part.subtopology_id, index) for index in range(count)]
