@@ -11,10 +11,10 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.campaign.recorder import Recorder
 from tautolog.core.node import Reply
 from tautolog.core.ports import Instant
 from tautolog.core.topic_partition import TopicPartition
+from tautolog.history.recorder import Recorder
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.batches import Delivery

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from tautolog.campaign.profiles import Profile
-from tautolog.campaign.recorder import Recorder
+from tautolog.history.recorder import Recorder
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Stream
 from tautolog.sim.faults import FAULTS, Fault, apply

@@ -24,7 +24,6 @@ from tautolog.campaign.applications import FinalReader, MemberApplication, Share
 from tautolog.campaign.faults import Nemesis, draw_plan
 from tautolog.campaign.invariants import BrokenInvariant, Invariants
 from tautolog.campaign.profiles import Profile
-from tautolog.campaign.recorder import Recorder
 from tautolog.campaign.step_invariants import with_checked_steps
 from tautolog.campaign.transactional import COPIED, CopyingApplication
 from tautolog.campaign.workload import Participants
@@ -32,6 +31,7 @@ from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.protections import Protection
 from tautolog.core.situations import Situation
+from tautolog.history.recorder import Recorder
 from tautolog.net.node import Fsync
 from tautolog.refinement.share import ShareTrace
 from tautolog.refinement.traces import Traces

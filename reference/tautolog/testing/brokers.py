@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from tautolog.core.topic_partition import TopicPartition
+from tautolog.history.clients import History
 from tautolog.testing import recording
-from tautolog.testing.history import History
 from tautolog.testing.last_read import Record, read_all
 
 LOG_LINES: Final = 50
@@ -247,8 +247,7 @@ class Kafka(Brokers):
         shown = lines[-LOG_LINES:]
         found = [f"the end of {self._log}:", *shown]
         if self._history is not None and self._history.path is not None:
-            events = "".join(f"{json.dumps(event)}\n" for event in self._history.events())
-            self._history.path.write_text(events, encoding="utf-8")
+            self._history.save()
             found.append(f"recorded history: {self._history.path}")
         return "\n".join(found)
 

@@ -15,7 +15,7 @@ from types import ModuleType
 from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
 
-from tautolog.testing.history import History, Received, Sent
+from tautolog.history.clients import History, Received, Sent
 
 histories: WeakSet[History] = WeakSet()
 """The histories that are being recorded."""

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Any, Final
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import REPLICATION_FACTORS, BrokerConfig
 from tautolog.core.records.record import batch_records
-from tautolog.extras import how_to_install
 from tautolog.core.topic_partition import TopicPartition
+from tautolog.extras import how_to_install
+from tautolog.history.clients import History, Received
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.cluster import PORT, add_brokers, all_ready
 from tautolog.sim.machine import State
@@ -21,7 +22,6 @@ from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 from tautolog.testing import recording
 from tautolog.testing.brokers import as_text
-from tautolog.testing.history import History, Received
 from tautolog.testing.hosts import POLL_SECONDS, Host, Program, start_soon
 from tautolog.testing.injector import Injector
 from tautolog.testing.unsupported import MissingExtra

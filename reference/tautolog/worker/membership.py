@@ -16,6 +16,7 @@ from concurrent.futures import Executor
 from aiokafka import ConsumerRebalanceListener, TopicPartition
 from aiokafka.errors import InconsistentGroupProtocolError, InvalidGroupIdError, InvalidSessionTimeoutError, KafkaError
 
+from tautolog.history.operations import Operations
 from tautolog.worker import kafka, settings
 from tautolog.worker.assigned import Assigned
 from tautolog.worker.cluster import Cluster
@@ -23,7 +24,6 @@ from tautolog.worker.counters import Counters
 from tautolog.worker.dead_letters import DeadLetters
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.fetching import Fetcher, Reactions
-from tautolog.worker.history import History
 from tautolog.worker.ids import Ids
 from tautolog.worker.leases import RENEW_SECONDS, Leases
 from tautolog.worker.opening import Opener
@@ -67,7 +67,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         store: Store,
         threads: Executor,
         counters: Counters,
-        history: History | None,
+        history: Operations | None,
         stopping: asyncio.Event,
         unbatched: set[str],
     ) -> None:

@@ -16,13 +16,13 @@ from contextlib import contextmanager
 import attrs
 from aiokafka.errors import KafkaError
 
+from tautolog.history.operations import Operations
 from tautolog.worker.assigned import Assigned, Job
 from tautolog.worker.calls import Failed, call
 from tautolog.worker.counters import Counters
 from tautolog.worker.crashes import Crashes
 from tautolog.worker.dead_letters import ID_HEADER, DeadLetters, reason
 from tautolog.worker.errors import Reject, Retry
-from tautolog.worker.history import History
 from tautolog.worker.ids import Claim, Ids, id_in_header, identify, key_of_copy
 from tautolog.worker.message import Message, Outbox, names
 from tautolog.worker.offsets import to_ranges
@@ -79,7 +79,7 @@ class Processor:
         run: Callable[[Job], None],
         lost: Callable[[Assigned], None],
         counters: Counters,
-        history: History | None,
+        history: Operations | None,
     ) -> None:
         self._store = store
         self._ids = ids
@@ -366,7 +366,7 @@ def trace_of_handler(error: BaseException) -> BaseException | None:
 
 
 @contextmanager
-def recorded(history: History | None, messages: Sequence[Message]) -> Iterator[None]:
+def recorded(history: Operations | None, messages: Sequence[Message]) -> Iterator[None]:
     """Record the processing of these messages in the history."""
     if history is None:
         yield

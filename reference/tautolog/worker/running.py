@@ -9,15 +9,17 @@ import re
 import signal
 import threading
 from collections.abc import Awaitable, Callable, Iterator
+from pathlib import Path
 
 from aiokafka.errors import InvalidReplicationFactorError, KafkaError
 
 from tautolog.core.errors import ErrorCode
+from tautolog.history.file import HistoryFile
+from tautolog.history.operations import Operations
 from tautolog.worker import kafka, settings, topics
 from tautolog.worker.cluster import Cluster
 from tautolog.worker.counters import Counters
 from tautolog.worker.errors import UsageError, WorkerError
-from tautolog.worker.history import History
 from tautolog.worker.membership import CutOff, Membership
 from tautolog.worker.metrics import serving
 from tautolog.worker.refusals import DENIED, RefusedError, describe, topic_error
@@ -50,9 +52,7 @@ async def run(worker: Worker, stopping: asyncio.Event, ready: Callable[[str], No
         if worker.metrics:
             await resources.enter_async_context(serving(worker.metrics, store, lambda: {name_of()}))
         threads = resources.enter_context(HandlerThreads())
-        history = History(worker.history, worker.group) if worker.history else None
-        if history:
-            resources.callback(history.close)
+        history = open_history(worker, resources)
         resources.enter_context(stopped_by_signals(stopping))
         await connect(lambda: prepare_topics(worker), f"Kafka at {worker.bootstrap} is not available", stopping)
         while not stopping.is_set():
@@ -95,6 +95,17 @@ async def announce(worker: Worker, membership: Membership, ready: Callable[[str]
     await membership.joined.wait()
     names, store = ", ".join(worker.subscriptions), without_login(worker.store)
     ready(f"{worker.group} is ready: {names} from {worker.bootstrap}; store {store}; {IN_WORDS[worker.guarantee]}")
+
+
+def open_history(worker: Worker, resources: contextlib.AsyncExitStack) -> Operations | None:
+    """Open the history, if the worker has one. The workers of one machine may share the file."""
+    if not worker.history:
+        return None
+    try:
+        file = resources.enter_context(HistoryFile(Path(worker.history), append=True))
+    except OSError as error:
+        raise UsageError(f"the history {worker.history} cannot be written: {error.strerror}") from error
+    return Operations(file, name_of(), group=worker.group)
 
 
 async def open_worker_store(worker: Worker) -> Store:

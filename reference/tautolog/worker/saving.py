@@ -14,8 +14,8 @@ from aiokafka import AIOKafkaConsumer
 from aiokafka.errors import CommitFailedError, IllegalStateError, KafkaError
 from aiokafka.structs import OffsetAndMetadata
 
+from tautolog.history.operations import Operations
 from tautolog.worker.assigned import Assigned
-from tautolog.worker.history import History
 from tautolog.worker.store import LeaseLost, Progress
 from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.transactions import Transactions
@@ -37,7 +37,7 @@ class Saver:
         store: RetryingStore,
         consumer: AIOKafkaConsumer,
         transactions: Transactions | None,
-        history: History | None,
+        history: Operations | None,
         lost: Callable[[Assigned], None],
     ) -> None:
         self._store = store

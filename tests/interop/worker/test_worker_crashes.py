@@ -21,7 +21,8 @@ from click.testing import CliRunner
 
 from support.workers import Environment, until
 from tautolog.cli.main import tautolog
-from tautolog.worker.history import History
+from tautolog.history.file import HistoryFile
+from tautolog.history.operations import Operations
 
 PARTITIONS, KEYS, ORDERS, RATE = 6, 40, 2500, 250
 APP = """
@@ -139,7 +140,8 @@ async def scenario(broker, workers, folder, ledger):
     await env.create()
     for _ in range(3):
         workers.start()
-    history = History(folder / "history.jsonl", "clients")
+    file = HistoryFile(folder / "history.jsonl", append=True)
+    history = Operations(file, "clients", group="clients")
     sending = asyncio.create_task(send(broker.bootstrap, history))
     await until(lambda: count(ledger))
     for _ in range(2):
@@ -156,7 +158,7 @@ async def scenario(broker, workers, folder, ledger):
         logs.setdefault(f"orders-{record.partition}", []).append([record.offset, int(record.value)])
     history.note("assign", sorted(logs))
     history.note("poll", [["poll", logs]])
-    history.close()
+    file.close()
 
 
 def count(ledger):

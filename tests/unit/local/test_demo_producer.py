@@ -12,6 +12,9 @@ from tautolog.local.load import clients
 class SilentBrokerProducer:
     """A KafkaProducer whose broker never answers."""
 
+    def __init__(self):
+        self.config = {"client_id": "producer"}
+
     def partitions_for(self, _topic):
         raise KafkaTimeoutError("no answer")
 

@@ -16,8 +16,9 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.errors import KafkaError
 
 from tautolog.history.file import HistoryFile
+from tautolog.history.operations import Operations
 
-READER = 9
+READER = "last-read"
 """The process of the last read."""
 MAX_UNANSWERED = 20_000
 """A producer waits while this number of orders has no answer, so that a slow cluster does not fill its memory."""
@@ -73,7 +74,8 @@ class OrderProducer:
         orders: range,
         rate: float,
     ) -> None:
-        self.recorder = recorder
+        self._name = producer.config["client_id"]
+        self._operations = Operations(recorder, self._name)
         self.partitions = partitions
         self.orders = orders
         self.rate = rate
@@ -119,7 +121,7 @@ class OrderProducer:
         first = {key_of(part): self._sequences[part] for part in parts.values()}
         for part in parts.values():
             self._sequences[part] += 1
-        sending = Sending(self.recorder, self._producer.config["client_id"], parts, first)
+        sending = Sending(self._operations, self._name, parts, first)
         for order, part in parts.items():
             key, value = record_of(order)
             try:
@@ -150,7 +152,7 @@ class Sending:
     """One operation that sends several orders. It ends after the last answer.
 
     Args:
-        recorder: where the operation is written.
+        operations: where the operation is written.
         producer: the name of the producer.
         parts: order -> partition.
         first: partition's name -> sequence number of the first of these orders in it.
@@ -158,16 +160,15 @@ class Sending:
     """
 
     def __init__(
-        self, recorder: HistoryFile, producer: str, parts: dict[int, TopicPartition], first: dict[str, int]
+        self, operations: Operations, producer: str, parts: dict[int, TopicPartition], first: dict[str, int]
     ) -> None:
-        self.recorder = recorder
+        self._operations = operations
         self.parts = parts
         self.offsets: dict[int, int | None] = {}
-        self.slot = recorder.slot()
         self._lock = threading.Lock()
         sends = [["send", key_of(part), order] for order, part in parts.items()]
         fields = {"producer-id": producer, "epoch": 0, "sequence": first}
-        recorder.event(self.slot, "invoke", "send", sends, **fields)
+        self._operation = operations.begin("send", sends, **fields)
 
     def answered(self, order: int, offset: int | None) -> None:
         """Record the offset of one order, or None if it is unknown whether the order was written."""
@@ -176,11 +177,8 @@ class Sending:
             if len(self.offsets) < len(self.parts):
                 return
         sends = [["send", key_of(p), o if (at := self.offsets[o]) is None else [at, o]] for o, p in self.parts.items()]
-        if None in self.offsets.values():
-            self.recorder.event(self.slot, "info", "send", sends)
-        else:
-            self.recorder.event(self.slot, "ok", "send", sends)
-            self.recorder.release(self.slot)
+        kind = "info" if None in self.offsets.values() else "ok"
+        self._operations.end(self._operation._replace(value=sends, fields={}), kind)
 
 
 def polled(batches: dict[Any, list[Any]]) -> dict[str, list[list[int | str]]]:

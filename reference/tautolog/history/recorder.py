@@ -7,11 +7,10 @@ describe the system.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from typing import Any
 
-_encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode
+from tautolog.history.events import event, line
 
 
 class Recorder:
@@ -21,7 +20,7 @@ class Recorder:
         self.clients: list[str] = []
         """The client of each process, by the number of the process."""
         self._now_ns = now_ns
-        self._lines: list[str] = []
+        self._lines: list[bytes] = []
         self._values = 0
         self._open: dict[int, tuple[str, Any]] = {}
         self._owners: dict[str, list[int]] = {}
@@ -76,17 +75,7 @@ class Recorder:
 
     def history(self) -> bytes:
         """The whole history in the file format."""
-        return "".join(f"{line}\n" for line in self._lines).encode()
+        return b"".join(self._lines)
 
     def _write(self, process: int | str, kind: str, f: str, value: Any, extra: dict[str, Any]) -> None:
-        fields = {
-            "index": len(self._lines),
-            "time": self._now_ns(),
-            "process": process,
-            "type": kind,
-            "f": f,
-            "value": value,
-        }
-        if extra:
-            fields |= extra
-        self._lines.append(_encode(fields))
+        self._lines.append(line({"index": len(self._lines), **event(self._now_ns(), process, kind, f, value), **extra}))

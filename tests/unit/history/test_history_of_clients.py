@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tautolog.testing.history import History, Received
+from tautolog.history.clients import History, Received
 
 
 class Client:
