@@ -94,11 +94,36 @@ def render(api: schema.Api) -> str:
     return "\n".join(head) + "\n" + text + "\n"
 
 
+def render_keys(apis: list[schema.Api]) -> str:
+    """The source of `core/messages/api_keys.py`, with which a node knows all APIs before it has parsed a schema."""
+    apis = sorted(apis, key=lambda api: api.key)
+    lines = [
+        '"""The key, the name and the versions of each API: generated from `wire/schemas/`; do not edit."""',
+        "",
+        "from typing import Final",
+        "",
+        *(f"{api.name.upper()}: Final = {api.key}" for api in apis),
+        "",
+        "NAMES: Final[dict[int, str]] = {",
+        *(f'    {api.name.upper()}: "{api.name}",' for api in apis),
+        "}",
+        '"""By key: the name of the schema file, of the module with the messages, and of the module with the handler."""',
+        "",
+        "VERSIONS: Final[dict[int, tuple[int, int]]] = {",
+        *(f"    {api.name.upper()}: ({api.request.versions.first}, {api.request.versions.last})," for api in apis),
+        "}",
+        '"""By key: the lowest and the highest version that the codec can read and write."""',
+    ]
+    return "\n".join(lines) + "\n"
+
+
 def main() -> None:
     """Write all modules except `_base` and `__init__`."""
     folder = Path(__file__).parents[1] / "reference" / "tautolog" / "core" / "messages"
-    for name in schema.names():
-        (folder / f"{name}.py").write_text(render(schema.load(name)), encoding="utf-8")
+    apis = [schema.load(name) for name in schema.names()]
+    for api in apis:
+        (folder / f"{api.name}.py").write_text(render(api), encoding="utf-8")
+    (folder / "api_keys.py").write_text(render_keys(apis), encoding="utf-8")
 
 
 if __name__ == "__main__":

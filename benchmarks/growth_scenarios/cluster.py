@@ -17,6 +17,7 @@ from support.cluster_world import WALL_MS, ClusterWorld, Process
 from support.whole_broker import KEYS
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
+from tautolog.core.messages.api_keys import NAMES
 from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tautolog.core.messages.delete_topics import DeleteTopicsRequest
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
@@ -25,7 +26,6 @@ from tautolog.core.node import METADATA_FOLDER, Answer, Call, Contained, Durable
 from tautolog.core.ports import Instant
 from tautolog.net.storage import FileStorage
 from tautolog.wire import codec
-from tautolog.wire.apis import NAMES
 
 CLIENT = Peer(10**6, "/127.0.0.1")
 DAY_MS = 86_400_000

@@ -109,7 +109,7 @@ def test_every_api_module_defines_its_versions():
     assert served == files
     for name in served:
         module = importlib.import_module(f"tautolog.core.api.{name}")
-        first, last = module.VERSIONS
+        first, last = api.handler_of(name).lowest, api.handler_of(name).last
         span = str(first) if first == last else f"{first}-{last}"
         assert span in (module.__doc__ or ""), f"{name}: its docstring does not name versions {span}"
 

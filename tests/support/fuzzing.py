@@ -21,6 +21,7 @@ from types import SimpleNamespace
 from support import wire_frames
 from support.secured import PASSWORD, Issuer
 from tautolog.core.broker import Broker
+from tautolog.core.messages.api_keys import API_VERSIONS
 from tautolog.core.messages.sasl_authenticate import SaslAuthenticateRequest
 from tautolog.core.messages.sasl_handshake import SaslHandshakeRequest
 from tautolog.core.node import ANONYMOUS
@@ -30,7 +31,7 @@ from tautolog.net.security.login import connections_of
 from tautolog.net.security.policy import Security
 from tautolog.net.server import Endpoint, Server
 from tautolog.net.storage import FileStorage
-from tautolog.wire.codec import API_VERSIONS, encode_request
+from tautolog.wire.codec import encode_request
 
 ROUND = 50_000
 LISTENER = "SASL_PLAINTEXT"

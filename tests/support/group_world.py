@@ -6,11 +6,11 @@ written records.
 
 from __future__ import annotations
 
-from importlib import import_module
 from types import SimpleNamespace
 
 from support.metadata import Topics
 from support.share_states import ShareCoordinators
+from tautolog.core.api import handler_of
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.log.config import LogConfig
@@ -23,29 +23,6 @@ from tautolog.core.records.record import Record, build
 from tautolog.core.runtime import Runtime
 from tautolog.core.slices import Slices
 from tautolog.core.timers import Timers
-
-APIS = (
-    "find_coordinator",
-    "join_group",
-    "sync_group",
-    "heartbeat",
-    "leave_group",
-    "offset_commit",
-    "offset_fetch",
-    "offset_delete",
-    "describe_groups",
-    "list_groups",
-    "delete_groups",
-    "consumer_group_heartbeat",
-    "consumer_group_describe",
-    "streams_group_heartbeat",
-    "share_group_heartbeat",
-    "share_group_describe",
-    "describe_share_group_offsets",
-    "alter_share_group_offsets",
-    "delete_share_group_offsets",
-)
-MODULES = {name: import_module(f"tautolog.core.api.{name}") for name in APIS}
 
 
 class Counting:
@@ -161,12 +138,11 @@ class GroupWorld(Runtime):
 
     def ask(self, api, version, body, client="client", host="/127.0.0.1"):
         """Send one request. Return its answer, or its token if the answer comes later."""
-        module = MODULES[api]
-        lowest, highest = module.VERSIONS
-        assert lowest <= version <= highest, f"{api} {version}"
+        handler = handler_of(api)
+        assert handler.lowest <= version <= handler.last, f"{api} {version}"
         self.tokens += 1
-        request = Request(module.KEY, version, client, body, self.tokens)
-        answer = module.handle(self, Peer(1, host), request)
+        request = Request(handler.key, version, client, body, self.tokens)
+        answer = handler.handle(self, Peer(1, host), request)
         if answer is not None:
             return answer
         for effect in self.outbox:

@@ -5,9 +5,8 @@
 
 from __future__ import annotations
 
-from importlib import import_module
-
 from support.metadata import Topics
+from tautolog.core.api import handler_of
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -67,9 +66,11 @@ class SmallBroker(Runtime):
 
     def ask(self, api, body, version, *, client_id="test", connection=1, token=None):
         """Call the handler of an API. Return its answer, or None if it comes later or never."""
-        module = import_module(f"tautolog.core.api.{api}")
-        assert module.VERSIONS[0] <= version <= module.VERSIONS[1]
-        return module.handle(self, Peer(connection, "/127.0.0.1"), Request(module.KEY, version, client_id, body, token))
+        handler = handler_of(api)
+        assert handler.lowest <= version <= handler.last
+        return handler.handle(
+            self, Peer(connection, "/127.0.0.1"), Request(handler.key, version, client_id, body, token)
+        )
 
     def settle(self):
         """Sync until no callback waits for a sync."""

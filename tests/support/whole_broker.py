@@ -9,12 +9,12 @@ from __future__ import annotations
 from tautolog.core.broker import Broker
 from tautolog.core.controller.creation import Refusal
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.api_keys import NAMES
 from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig
 from tautolog.core.node import Disconnect, Peer, Ready, Reply, Report, Request, Synced
 from tautolog.core.ports import Instant, StorageError, StorageFull
 from tautolog.sim.disk import SimDisk
 from tautolog.wire import codec
-from tautolog.wire.apis import NAMES
 
 WALL_MS = 1_700_000_000_000
 PEER = Peer(1, "/127.0.0.1")

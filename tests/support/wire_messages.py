@@ -5,7 +5,8 @@ from importlib import import_module
 from random import Random
 from typing import Any
 
-from tautolog.wire import apis, schema
+from tautolog.core.messages import api_keys
+from tautolog.wire import schema
 
 RANGES = {
     "int8": (-(2**7), 2**7 - 1),
@@ -25,7 +26,7 @@ Veto = Callable[[schema.Field, Random], Any]
 def every() -> list[tuple[str, str, int]]:
     """(schema name, kind, version) of all messages."""
     found = []
-    for name in apis.NAMES.values():
+    for name in api_keys.NAMES.values():
         versions = schema.load(name).request.versions
         found += [(name, kind, v) for v in range(versions.first, versions.last + 1) for kind in ("request", "response")]
     return found

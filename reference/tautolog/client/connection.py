@@ -9,9 +9,10 @@ from typing import Any, Final
 from tautolog.cli.errors import Usage
 from tautolog.core.errors import ProtocolError
 from tautolog.core.messages._base import Message
+from tautolog.core.messages.api_keys import API_VERSIONS
 from tautolog.core.messages.api_versions import ApiVersionsRequest
 from tautolog.net.security.client import ClientSecurity
-from tautolog.wire.codec import API_VERSIONS, decode_response, encode_request
+from tautolog.wire.codec import decode_response, encode_request
 
 Api = tuple[int, int, int]
 """An API key, and the lowest and the highest version that the caller can use."""

@@ -16,6 +16,7 @@ from typing import Any, Final
 from tautolog.core import api, control
 from tautolog.core.errors import ErrorCode, NodeRefused, ProtocolError
 from tautolog.core.messages._base import Message
+from tautolog.core.messages.api_keys import API_VERSIONS
 from tautolog.core.node import (
     CONTROLLERS,
     ITSELF,
@@ -115,8 +116,8 @@ class Broker(Services):
         else:
             handle = None
         if handle is None:
-            if message.key == api.API_VERSIONS:
-                return api.handlers()[api.API_VERSIONS].handle
+            if message.key == API_VERSIONS:
+                return api.handlers()[API_VERSIONS].handle
             text = f"API key {message.key} version {message.version} is not served"
             self.outbox.append(Disconnect(sender, text))
         return handle

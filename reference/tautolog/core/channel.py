@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final, TypeAlias, cast
 
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.describe_quorum import (
     DescribeQuorumRequest,
@@ -29,7 +30,7 @@ CHANNEL: Final = "controller"
 FORWARDED: Final = "forwarded"
 """Requests of clients have their own connection, because a client chooses their size and their number."""
 _FINAL: Final = frozenset({FailureKind.UNSUPPORTED, FailureKind.TOO_LARGE})
-DESCRIBE_QUORUM: Final = 55, (2, 2)
+DESCRIBE_QUORUM: Final = api_keys.DESCRIBE_QUORUM, (2, 2)
 _PARTITION: Final = DescribeQuorumRequestPartitionData(0)
 RETRY_MS: Final = 20
 TRY_MS: Final = 3000

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.fetch import FetchRequest
 from tautolog.core.node import Durable, Request
 
@@ -19,8 +20,18 @@ CHANNELS: Final = frozenset({VOTES, METADATA_FETCHES, HEARTBEATS})
 METADATA_TOPIC_ID: Final = bytes(15) + b"\x01"
 """The metadata log's topic id, in every cluster."""
 
-_KEYS: Final = frozenset({18, 52, 53, 54, 59, 62, 63})
-"""ApiVersions, which opens each connection; Vote, BeginQuorumEpoch, EndQuorumEpoch, FetchSnapshot; registration and heartbeat."""
+_KEYS: Final = frozenset(
+    {
+        api_keys.API_VERSIONS,
+        api_keys.VOTE,
+        api_keys.BEGIN_QUORUM_EPOCH,
+        api_keys.END_QUORUM_EPOCH,
+        api_keys.FETCH_SNAPSHOT,
+        api_keys.BROKER_REGISTRATION,
+        api_keys.BROKER_HEARTBEAT,
+    }
+)
+"""ApiVersions is among them, because it opens each connection."""
 
 
 def answer_after(request: Request) -> Durable:

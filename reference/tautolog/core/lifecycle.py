@@ -19,6 +19,7 @@ from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.control import HEARTBEATS
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
 from tautolog.core.messages.broker_registration import (
     BrokerRegistrationRequest,
@@ -34,8 +35,8 @@ from tautolog.core.protections import Protection
 from tautolog.core.runtime import Runtime
 from tautolog.core.timers import Timer
 
-REGISTRATION: Final = 62, (4, 4)
-HEARTBEAT: Final = 63, (1, 1)
+REGISTRATION: Final = api_keys.BROKER_REGISTRATION, (4, 4)
+HEARTBEAT: Final = api_keys.BROKER_HEARTBEAT, (1, 1)
 PATH: Final = f"{METADATA_FOLDER}/broker-epoch"
 RETRY_MS: Final = 200
 STOPPING_MS: Final = 10

@@ -8,10 +8,11 @@ from typing import Final, cast
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.errors import ErrorCode
 from tautolog.core.lifecycle import Lifecycle
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.allocate_producer_ids import AllocateProducerIdsRequest, AllocateProducerIdsResponse
 from tautolog.core.node import Answer, Outcome
 
-ALLOCATE: Final = 67, (0, 0)
+ALLOCATE: Final = api_keys.ALLOCATE_PRODUCER_IDS, (0, 0)
 
 
 class ProducerIds:

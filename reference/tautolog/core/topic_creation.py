@@ -14,6 +14,7 @@ from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.controller.config_changes import MIN_INSYNC
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.create_topics import (
     CreatableTopic,
     CreatableTopicConfig,
@@ -24,7 +25,7 @@ from tautolog.core.metadata import names
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import ITSELF, Answer, Outcome
 
-CREATE_TOPICS: Final = 19, (7, 7)
+CREATE_TOPICS: Final = api_keys.CREATE_TOPICS, (7, 7)
 TIMEOUT_MS: Final = 5000
 
 Then: TypeAlias = Callable[[dict[str, ErrorCode]], None]

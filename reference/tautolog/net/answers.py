@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.messages._base import Buffer
-from tautolog.wire.codec import API_VERSIONS, encode_response
+from tautolog.core.messages.api_keys import API_VERSIONS, PRODUCE
+from tautolog.wire.codec import encode_response
 
 if TYPE_CHECKING:
     from tautolog.net.connection import Connection
     from tautolog.net.meter import Timing
 
-PRODUCE: Final = 0
 MOST_WAITING: Final = 512
 """The maximum number of requests of one connection without an answer."""
 

@@ -21,14 +21,15 @@ from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
 from tautolog.core.errors import ProtocolError
+from tautolog.core.messages.api_keys import API_VERSIONS, ENVELOPE
 from tautolog.core.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tautolog.core.node import Answer, Call, Failure, FailureKind, Outcome
 from tautolog.core.security.scram import LoginError
-from tautolog.net.envelopes import ENVELOPE, unwrap, wrap
+from tautolog.net.envelopes import unwrap, wrap
 from tautolog.net.node import Say
 from tautolog.net.security.client import ClientSecurity, Requests
 from tautolog.net.security.tls import explain
-from tautolog.wire.codec import API_VERSIONS, decode_response, encode_request
+from tautolog.wire.codec import decode_response, encode_request
 from tautolog.wire.frames import MAX_FRAME, SIZE_BYTES, split
 
 LARGEST_ANSWER: Final = 0x4000_0000

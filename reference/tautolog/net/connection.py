@@ -22,22 +22,21 @@ from typing import TYPE_CHECKING, Final, cast
 
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.messages._base import Buffer
+from tautolog.core.messages.api_keys import API_VERSIONS, ENVELOPE, FETCH
 from tautolog.core.messages.api_versions import ApiVersionsRequest
 from tautolog.core.messages.envelope import EnvelopeResponse
 from tautolog.core.messages.fetch import FetchRequest
 from tautolog.core.node import Peer, Request
 from tautolog.core.ports import Instant
 from tautolog.net.answers import Answers, OpenRequest, Throttled, UnknownVersion
-from tautolog.net.envelopes import ENVELOPE
 from tautolog.net.meter import Sample
 from tautolog.net.receiving import ReceiveBuffer
-from tautolog.wire.codec import API_VERSIONS, decode_request
+from tautolog.wire.codec import decode_request
 from tautolog.wire.frames import SIZE_BYTES
 
 if TYPE_CHECKING:
     from tautolog.net.listener import Listener
 
-FETCH: Final = 1
 
 MOST_UNSERVED: Final = 64 * 1024
 """If requests of a peer have to wait and this many bytes are unserved, nothing more is read."""

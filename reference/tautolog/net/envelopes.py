@@ -19,8 +19,6 @@ from tautolog.core.records.fields import BOOL, INT16, STRING, Layout
 from tautolog.wire.codec import decode_request, decode_response, encode_request, encode_response
 from tautolog.wire.frames import SIZE_BYTES
 
-ENVELOPE: Final = 58
-
 
 class _Principal(NamedTuple):
     """Kafka's DefaultPrincipalData."""

@@ -14,13 +14,13 @@ from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
+from tautolog.core.messages.api_keys import API_VERSIONS
 from tautolog.core.node import CONTROLLERS, Peer
 from tautolog.core.security import audit
 from tautolog.net.client_limits import ClientLimits
 from tautolog.net.connection import LINGER_MS, Connection
 from tautolog.net.node import Driver
 from tautolog.net.receiving import SHARED_BYTES
-from tautolog.wire.codec import API_VERSIONS
 
 SMALL_FETCHES_ABOVE: Final = 48 * 1024 * 1024
 """If more bytes wait for the sockets of all connections, fetches return less."""

@@ -25,9 +25,9 @@ from collections.abc import Callable
 from time import perf_counter
 from typing import Final
 
+from tautolog.core.messages.api_keys import FETCH, NAMES
 from tautolog.core.node import CONTROLLERS, Peer, Request
 from tautolog.core.ports import Instant
-from tautolog.wire.apis import NAMES
 
 _log = logging.getLogger("tautolog.request")
 
@@ -44,7 +44,6 @@ OTHERS: Final = "(others)"
 """The name of all clients beyond `MOST_CLIENTS`, and of those with a longer id than `LONGEST_ID`."""
 MOST_LINES: Final = 10
 """The maximum number of log lines about slow requests in one second."""
-FETCH: Final = 1
 _LONG_POLLS: Final = frozenset({"FetchConsumer", "FetchFollower", "ShareFetch", "JoinGroup", "SyncGroup"})
 """These requests wait on purpose. Their remote part does not make them slow."""
 

@@ -18,6 +18,7 @@ from enum import StrEnum
 from typing import Any, Protocol
 
 from tautolog.core.errors import InvariantBroken, ProtocolError
+from tautolog.core.messages.api_keys import ENVELOPE
 from tautolog.core.node import (
     METADATA_FOLDER,
     Call,
@@ -36,7 +37,7 @@ from tautolog.core.node import (
     Synced,
 )
 from tautolog.core.ports import Instant, StorageError, SyncFailed
-from tautolog.net.envelopes import ENVELOPE, opened
+from tautolog.net.envelopes import opened
 from tautolog.net.meter import Meter
 from tautolog.net.syncs import EVERYTHING, SyncedStorage, Syncs
 

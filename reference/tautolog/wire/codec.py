@@ -18,14 +18,12 @@ from typing import Any, Final
 
 from tautolog.core.errors import ProtocolError
 from tautolog.core.messages._base import Buffer, Message
+from tautolog.core.messages.api_keys import API_VERSIONS, NAMES
 from tautolog.wire import schema
-from tautolog.wire.apis import NAMES
 from tautolog.wire.decoder import decoder
 from tautolog.wire.encoder import encoder
 from tautolog.wire.primitives import Malformed, read_varint, skip_tags
 from tautolog.wire.source import Fields, Stopped
-
-API_VERSIONS: Final = 18
 
 
 class Codec:

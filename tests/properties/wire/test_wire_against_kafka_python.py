@@ -6,7 +6,8 @@ from random import Random
 import pytest
 
 from support import wire_messages
-from tautolog.wire import apis, codec, schema
+from tautolog.core.messages import api_keys
+from tautolog.wire import codec, schema
 
 with warnings.catch_warnings():
     warnings.simplefilter("ignore", DeprecationWarning)  # Python 3.11 deprecates a function that it uses
@@ -31,7 +32,7 @@ def only_success(field: schema.Field, _random: Random):
     return 0 if field.name == "error_code" else NotImplemented
 
 
-@pytest.mark.parametrize("name", [name for key, name in apis.NAMES.items() if (key, "request") in THEIRS])
+@pytest.mark.parametrize("name", [name for key, name in api_keys.NAMES.items() if (key, "request") in THEIRS])
 def test_encoded_messages_equal_those_of_kafka_python(name):
     random = Random(name)
     api = schema.load(name)

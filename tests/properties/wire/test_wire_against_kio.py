@@ -11,13 +11,15 @@ import pytest
 
 from support import wire_messages
 from tautolog.core.messages._base import ZERO_UUID, Message
-from tautolog.wire import apis, codec, schema
+from tautolog.wire import codec, schema
 
 pytest.importorskip("kio", reason="kio is the oracle here")
 
 from kio.index import load_request_schema, load_response_schema
 from kio.schema.errors import ErrorCode
 from kio.serial import entity_reader, entity_writer
+
+from tautolog.core.messages import api_keys
 
 ROUNDS = 6
 NEWER = {18: 5, 28: 6, 42: 3, 88: 1, 89: 1, 93: 0, 94: 0}
@@ -98,7 +100,7 @@ def assert_same(mine: Message, theirs, field_list):
             assert ours == plain(found, other), field.name
 
 
-@pytest.mark.parametrize("name", [name for key, name in apis.NAMES.items() if NEWER.get(key) != 0])
+@pytest.mark.parametrize("name", [name for key, name in api_keys.NAMES.items() if NEWER.get(key) != 0])
 def test_bytes_and_values_equal_those_of_kio(name):
     random = Random(name)
     key = schema.load(name).key

@@ -10,11 +10,11 @@ from conformance import batches
 from conformance.talk import KEYS
 from support.wire_messages import RANGES
 from tautolog.core.configs.definitions import BadValue
+from tautolog.core.messages.api_keys import NAMES
 from tautolog.core.records import batch as record_batch
 from tautolog.core.records.codecs import Codec, packed
 from tautolog.core.records.errors import RecordsError
 from tautolog.wire import schema
-from tautolog.wire.apis import NAMES
 
 LONGEST = 32_767
 TEXTS = [

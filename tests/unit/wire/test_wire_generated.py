@@ -7,7 +7,8 @@ import pytest
 from tools import messages as generate
 
 import tautolog.core.messages
-from tautolog.wire import apis, codec, schema
+from tautolog.core.messages import api_keys
+from tautolog.wire import codec, schema
 
 FOLDER = Path(tautolog.core.messages.__file__).parent
 
@@ -42,7 +43,7 @@ def test_generated_classes_are_up_to_date(name):
 
 
 def test_every_generated_module_has_a_schema():
-    modules = {path.stem for path in FOLDER.glob("*.py")} - {"__init__", "_base"}
+    modules = {path.stem for path in FOLDER.glob("*.py")} - {"__init__", "_base", "api_keys"}
     assert modules == set(schema.names())
 
 
@@ -54,8 +55,10 @@ def test_class_names_are_unique_within_an_api():
 
 
 def test_api_key_table_matches_the_schemas():
-    assert {key: name for name in schema.names() for key in [schema.load(name).key]} == apis.NAMES
-    assert list(apis.NAMES) == [0, 1, 2, 3, *range(8, 95)]
+    assert {key: name for name in schema.names() for key in [schema.load(name).key]} == api_keys.NAMES
+    written = (FOLDER / "api_keys.py").read_text(encoding="utf-8")
+    assert written == generate.render_keys([*map(schema.load, schema.names())]), "run: python -m tools.messages"
+    assert list(api_keys.NAMES) == [0, 1, 2, 3, *range(8, 95)]
 
 
 def test_names_and_versions_match_kafka():

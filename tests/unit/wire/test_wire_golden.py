@@ -4,15 +4,16 @@ import pytest
 
 from support import wire_frames
 from tautolog.core.errors import ProtocolError
+from tautolog.core.messages import api_keys
 from tautolog.core.messages._base import Message
-from tautolog.wire import apis, codec, schema
+from tautolog.wire import codec, schema
 
 TRAILING = "no field explains"
 """In the note of requests with bytes after the last field: librdkafka sends some in Metadata 13 and AlterUserScramCredentials."""
 
 
 def known(pair):
-    return pair.key in apis.NAMES and pair.version in schema.load(apis.NAMES[pair.key]).request.versions
+    return pair.key in api_keys.NAMES and pair.version in schema.load(api_keys.NAMES[pair.key]).request.versions
 
 
 def errors_in(message, found):
@@ -76,4 +77,4 @@ def test_larger_frame_file():
 
 def test_recorded_frames_cover_every_api_key():
     seen = {pair.key for pair in wire_frames.read() if known(pair)}
-    assert seen == set(apis.NAMES) - {93, 94}, "the frames are from Kafka 4.3, which does not have these keys"
+    assert seen == set(api_keys.NAMES) - {93, 94}, "the frames are from Kafka 4.3, which does not have these keys"

@@ -8,10 +8,10 @@ from typing import Any, Final, NamedTuple
 from tautolog.campaign.drawing.watching import METADATA, Message
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Buffer
+from tautolog.core.messages.api_keys import API_VERSIONS, NAMES
 from tautolog.core.quorum.member import TOPIC, TOPIC_ID
 from tautolog.core.records.record import records
-from tautolog.wire.apis import NAMES
-from tautolog.wire.codec import API_VERSIONS, decode_request, decode_response
+from tautolog.wire.codec import decode_request, decode_response
 
 FEW: Final = 3
 """Up to how many records are listed one by one."""

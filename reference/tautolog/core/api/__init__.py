@@ -1,9 +1,12 @@
-"""One module for each Kafka API key: `KEY`, `VERSIONS` (as advertised), and `handle(broker, peer, request)`.
+"""One module for each Kafka API: it has the name of the schema, and `handle(broker, peer, request)`.
 
 A handler returns the answer, or None if it sends the answer later with `broker.reply`. Any broker answers the requests in
 `CLIENTS`. Only the active controller answers those in `CONTROLLER`, and other brokers forward them. All others are for other nodes
-only. `REFUSED` has advertised versions that close the connection (Produce 0-2: an old librdkafka looks for them, but never uses
-them). The answer to ApiVersions is generated from these modules, so it has only supported versions.
+only.
+
+A handler supports all versions of its schema, unless its module names fewer in `VERSIONS`. With `ADVERTISED_SINCE` it also advertises
+older versions, which close the connection (Produce 0-2: an old librdkafka looks for them, but never uses them). The answer to ApiVersions
+is made from these modules.
 
 Each API for clients needs a rule in `tautolog.core.permissions.rules`.
 """
@@ -17,6 +20,7 @@ from typing import NamedTuple, TypeAlias
 
 from tautolog.core.controller.controller import not_controller
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages._base import Message
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
@@ -117,16 +121,11 @@ OF_CONTROLLER = (
 )
 """Requests of other nodes that only the active controller answers, in addition to `CONTROLLER`."""
 
-ENVELOPE = 58
-"""The key of requests that contain another request. The server unpacks them before the node gets them."""
-
 OF_MEMBERS = ("fetch", "api_versions", "vote", "begin_quorum_epoch", "end_quorum_epoch", "fetch_snapshot")
 """Requests of other nodes that any member of the metadata quorum answers."""
 
 OF_BROKERS = ("add_partitions_to_txn", "write_txn_markers", "list_offsets", "produce", *SHARE_STATES)
 """Requests of other nodes that any broker answers."""
-
-API_VERSIONS = 18
 
 
 class Handler(NamedTuple):
@@ -140,17 +139,18 @@ class Handler(NamedTuple):
     handle: Handle
 
 
+def handler_of(name: str) -> Handler:
+    """The API of the module with this name."""
+    module = import_module(f"tautolog.core.api.{name}")
+    key = getattr(api_keys, name.upper())
+    first, last = getattr(module, "VERSIONS", api_keys.VERSIONS[key])
+    return Handler(name, key, getattr(module, "ADVERTISED_SINCE", first), first, last, module.handle)
+
+
 @cache
 def _handlers(names: tuple[str, ...]) -> Mapping[int, Handler]:
     """The APIs of these modules by key, in the order of the keys."""
-    table: list[Handler] = []
-    for name in names:
-        module = import_module(f"tautolog.core.api.{name}")
-        lowest, last = module.VERSIONS
-        refused = getattr(module, "REFUSED", None)
-        first = refused[1] + 1 if refused else lowest
-        table.append(Handler(name, module.KEY, lowest, first, last, module.handle))
-    return {handler.key: handler for handler in sorted(table, key=lambda handler: handler.key)}
+    return {handler.key: handler for handler in sorted(map(handler_of, names), key=lambda handler: handler.key)}
 
 
 def handlers(*, for_nodes: bool = False) -> Mapping[int, Handler]:

@@ -15,9 +15,6 @@ from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 25
-VERSIONS = (0, 4)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Add the partition of the group. The first group creates `__consumer_offsets`."""

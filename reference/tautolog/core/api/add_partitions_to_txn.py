@@ -23,9 +23,6 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.topic_partition import TopicPartition
 
-KEY = 24
-VERSIONS = (0, 5)
-
 FENCED_SINCE: Final = 2
 """Older versions have only INVALID_PRODUCER_EPOCH for PRODUCER_FENCED."""
 _BY_BROKERS: Final = 4

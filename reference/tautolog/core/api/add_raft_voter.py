@@ -8,9 +8,6 @@ from tautolog.core.quorum.records import VoterEndpoint
 from tautolog.core.quorum.voter_changes import add_voter
 from tautolog.core.services import Services
 
-KEY = 80
-VERSIONS = (0, 1)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Add the voter, and answer when the change is committed."""

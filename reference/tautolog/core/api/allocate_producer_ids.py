@@ -9,9 +9,6 @@ from tautolog.core.messages.allocate_producer_ids import AllocateProducerIdsRequ
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 67
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Allocate producer ids that were never used before."""

@@ -22,9 +22,6 @@ from tautolog.core.metadata.records import MetadataRecord, QuotaPart
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 49
-VERSIONS = (0, 1)
-
 TWICE = Refusal(ErrorCode.INVALID_REQUEST, "The request has this entity twice.")
 
 

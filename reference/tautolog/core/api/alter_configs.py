@@ -22,9 +22,6 @@ from tautolog.core.messages.alter_configs import (
 from tautolog.core.node import CONTROLLERS, Peer, Request
 from tautolog.core.services import Services
 
-KEY = 33
-VERSIONS = (0, 2)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> AlterConfigsResponse | None:
     """Try the security configs of this broker, and let the active controller replace the configs of each resource."""

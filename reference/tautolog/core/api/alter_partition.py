@@ -6,9 +6,6 @@ from tautolog.core.messages.alter_partition import AlterPartitionRequest
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 56
-VERSIONS = (2, 3)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Change the in-sync replicas, or answer with an error."""

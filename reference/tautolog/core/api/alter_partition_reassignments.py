@@ -18,9 +18,6 @@ from tautolog.core.metadata.names import MAX_LENGTH
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 45
-VERSIONS = (0, 1)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Begin each reassignment, or answer with an error for it. The reassignments end later."""

@@ -16,9 +16,6 @@ from tautolog.core.messages.alter_replica_log_dirs import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 34
-VERSIONS = (1, 2)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> AlterReplicaLogDirsResponse:  # noqa: ARG001  # every handler is called alike
     """Return a result for each partition."""

@@ -21,9 +21,6 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.topic_partition import TopicIdPartition
 
-KEY = 91
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Answer when the share coordinators have stored the offsets."""

@@ -16,9 +16,6 @@ from tautolog.core.messages.alter_user_scram_credentials import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 51
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Change each user, or answer with an error for it."""

@@ -12,6 +12,8 @@ from typing import Final
 
 from tautolog.core import api
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
+from tautolog.core.messages.api_keys import API_VERSIONS, ENVELOPE
 from tautolog.core.messages.api_versions import (
     ApiVersion,
     ApiVersionsRequest,
@@ -23,9 +25,6 @@ from tautolog.core.metadata import features
 from tautolog.core.node import CONTROLLERS, Peer, Request
 from tautolog.core.services import Services
 
-KEY = 18
-VERSIONS = (0, 5)
-
 _READS_LEVEL_0: Final = 4
 _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?")
 
@@ -34,8 +33,9 @@ def handle(broker: Services, peer: Peer, request: Request) -> ApiVersionsRespons
     """List the supported APIs. A request in an unknown version has no body."""
     body = request.body
     version = request.version
-    if not isinstance(body, ApiVersionsRequest) or not VERSIONS[0] <= version <= VERSIONS[1]:
-        return ApiVersionsResponse(ErrorCode.UNSUPPORTED_VERSION, [ApiVersion(KEY, *VERSIONS)])
+    lowest, highest = api_keys.VERSIONS[API_VERSIONS]
+    if not isinstance(body, ApiVersionsRequest) or not lowest <= version <= highest:
+        return ApiVersionsResponse(ErrorCode.UNSUPPORTED_VERSION, [ApiVersion(API_VERSIONS, lowest, highest)])
     if version >= 3 and not all(map(_SOFTWARE.fullmatch, (body.client_software_name, body.client_software_version))):
         return ApiVersionsResponse(ErrorCode.INVALID_REQUEST)
     if (body.cluster_id is None) != (body.node_id == -1):
@@ -45,7 +45,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> ApiVersionsRespons
     for_nodes = peer.listener == CONTROLLERS
     keys = [ApiVersion(served.key, served.lowest, served.last) for served in api.handlers(for_nodes=for_nodes).values()]
     if for_nodes:
-        keys.append(ApiVersion(api.ENVELOPE, 0, 0))
+        keys.append(ApiVersion(ENVELOPE, *api_keys.VERSIONS[ENVELOPE]))
     answer = ApiVersionsResponse(ErrorCode.NONE, keys)
     if version >= 3:
         answer.supported_features = [

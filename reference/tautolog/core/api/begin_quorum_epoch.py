@@ -6,9 +6,6 @@ from tautolog.core.messages.begin_quorum_epoch import BeginQuorumEpochRequest, B
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 53
-VERSIONS = (0, 1)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> BeginQuorumEpochResponse:  # noqa: ARG001  # every handler is called alike
     """Follow the new leader."""

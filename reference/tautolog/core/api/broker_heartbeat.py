@@ -6,9 +6,6 @@ from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 63
-VERSIONS = (0, 2)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Record the heartbeat. The answer says whether the broker is fenced, and whether it may stop."""

@@ -7,9 +7,6 @@ from tautolog.core.messages.broker_registration import BrokerRegistrationRequest
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 62
-VERSIONS = (0, 4)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Register the broker. It is fenced until it has read the metadata log."""

@@ -22,9 +22,6 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.topic_partition import TopicIdPartition
 
-KEY = 69
-VERSIONS = (0, 1)
-
 _OF_CLASSIC_PROTOCOL = 0
 _OF_CONSUMER_PROTOCOL = 1
 

@@ -9,9 +9,6 @@ from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbe
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 68
-VERSIONS = (0, 1)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Answer when all changes of the group are committed."""

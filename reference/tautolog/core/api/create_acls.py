@@ -25,9 +25,6 @@ from tautolog.core.metadata.records import AccessControlEntryRecord
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 30
-VERSIONS = (1, 3)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Create all valid ACLs together, and answer with an error for the others."""

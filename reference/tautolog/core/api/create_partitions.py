@@ -17,9 +17,6 @@ from tautolog.core.messages.create_partitions import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 37
-VERSIONS = (0, 3)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Add partitions, or answer with an error for each topic. A duplicate topic gets one error and no partitions."""

@@ -25,9 +25,6 @@ from tautolog.core.metadata.records import MetadataRecord, PartitionRecord, Topi
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 19
-VERSIONS = (2, 7)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Create the valid topics, and answer with an error for the others. A duplicate name gets one error and no topic."""

@@ -26,9 +26,6 @@ from tautolog.core.metadata.records import RemoveAccessControlEntryRecord
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 31
-VERSIONS = (1, 3)
-
 MORE_COMPARISONS: Final = 100_000
 """A request may compare filters with ACLs this often, and once more for each ACL."""
 

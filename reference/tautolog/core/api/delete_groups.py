@@ -15,9 +15,6 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.slices import RECORD, Work
 
-KEY = 42
-VERSIONS = (0, 3)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Delete each group, or answer with an error for it. A duplicate group gets one answer."""

@@ -23,9 +23,6 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.services import Services
 from tautolog.core.slices import ENTRY, FILE, Work
 
-KEY = 21
-VERSIONS = (0, 2)
-
 NO_LOW_WATERMARK: Final = -1
 
 

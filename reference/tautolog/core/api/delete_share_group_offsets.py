@@ -18,9 +18,6 @@ from tautolog.core.metadata import features
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 92
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Answer when the share coordinators have deleted the offsets."""

@@ -13,9 +13,6 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.share.records import Key
 
-KEY = 86
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Answer when the states are removed. An unknown share-partition is no error."""

@@ -22,9 +22,6 @@ from tautolog.core.metadata.image import Topic
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 20
-VERSIONS = (1, 6)
-
 _NAMED_BY_BOTH: Final = "The provided topic name maps to an ID that was already supplied."
 
 

@@ -10,9 +10,6 @@ from tautolog.core.metadata.acls import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 29
-VERSIONS = (1, 3)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeAclsResponse:  # noqa: ARG001  # every handler is called alike
     """List the matching ACLs by resource."""

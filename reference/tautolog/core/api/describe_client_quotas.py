@@ -19,9 +19,6 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.quotas import CLIENT_ID, IP, USER
 from tautolog.core.services import Services
 
-KEY = 48
-VERSIONS = (0, 1)
-
 
 class Match(IntEnum):
     """How a filter selects entities, with Kafka's numbers."""

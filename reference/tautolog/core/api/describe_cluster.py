@@ -16,9 +16,6 @@ from tautolog.core.messages.describe_cluster import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 60
-VERSIONS = (0, 2)
-
 BROKERS = 1
 CONTROLLERS = 2
 

@@ -27,9 +27,6 @@ from tautolog.core.metadata import names
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 32
-VERSIONS = (1, 4)
-
 _Result = DescribeConfigsResourceResult
 
 

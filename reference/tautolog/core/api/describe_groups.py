@@ -19,9 +19,6 @@ from tautolog.core.messages.describe_groups import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 15
-VERSIONS = (0, 6)
-
 ALL_OPERATIONS = sum(1 << operation for operation in (3, 6, 8, 10, 11))
 """Read, Delete, Describe, DescribeConfigs and AlterConfigs, as bits at the numbers of their ACL operations."""
 

@@ -17,9 +17,6 @@ from tautolog.core.messages.describe_log_dirs import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 35
-VERSIONS = (1, 5)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeLogDirsResponse:  # noqa: ARG001  # every handler is called alike
     """Describe the requested partitions, or all. The answer leaves out partitions that this broker does not have."""

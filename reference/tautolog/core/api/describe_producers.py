@@ -15,9 +15,6 @@ from tautolog.core.metadata.names import problem
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 61
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeProducersResponse:  # noqa: ARG001  # every handler is called alike
     """Describe the producers of each requested partition, once."""

@@ -10,9 +10,6 @@ from tautolog.core.metadata.names import METADATA_TOPIC
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 55
-VERSIONS = (0, 2)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeQuorumResponse:  # noqa: ARG001  # every handler is called alike
     """Describe the metadata quorum. Other partitions get an error, because they have no quorum."""

@@ -28,9 +28,6 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.topic_partition import TopicIdPartition
 
-KEY = 90
-VERSIONS = (0, 1)
-
 _TOPICS = Level(attrgetter("topic_name"), "partitions")
 
 

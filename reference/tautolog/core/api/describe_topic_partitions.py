@@ -22,9 +22,6 @@ from tautolog.core.metadata import names
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 75
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeTopicPartitionsResponse:  # noqa: ARG001  # every handler is called alike
     """Describe the requested topics, or all, starting at the cursor."""

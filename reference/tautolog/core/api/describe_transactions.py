@@ -16,9 +16,6 @@ from tautolog.core.messages.describe_transactions import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 65
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeTransactionsResponse:  # noqa: ARG001  # every handler is called alike
     """Describe the transactions that this broker coordinates."""

@@ -14,9 +14,6 @@ from tautolog.core.messages.describe_user_scram_credentials import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 50
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeUserScramCredentialsResponse:  # noqa: ARG001  # every handler is called alike
     """Describe the requested users, or all users."""

@@ -18,9 +18,6 @@ from tautolog.core.metadata.names import MAX_LENGTH
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 43
-VERSIONS = (0, 2)
-
 ELECTED = Refusal(ErrorCode.NONE)
 
 

@@ -6,9 +6,6 @@ from tautolog.core.messages.end_quorum_epoch import EndQuorumEpochRequest, EndQu
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 54
-VERSIONS = (0, 1)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> EndQuorumEpochResponse:  # noqa: ARG001  # every handler is called alike
     """Prepare for an election."""

@@ -15,9 +15,6 @@ from tautolog.core.protections import Protection
 from tautolog.core.services import Services
 from tautolog.core.transactions.coordinator import Identity
 
-KEY = 26
-VERSIONS = (0, 5)
-
 _NEW_EPOCH_SINCE: Final = 5
 
 

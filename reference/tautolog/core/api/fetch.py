@@ -13,9 +13,6 @@ from tautolog.core.node import CONTROLLERS, Peer, Request
 from tautolog.core.quorum.member import TOPIC_ID
 from tautolog.core.services import Services
 
-KEY = 1
-VERSIONS = (4, 18)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> FetchResponse | None:
     """Answer now if there are enough records, or later."""

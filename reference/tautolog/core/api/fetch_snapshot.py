@@ -6,9 +6,6 @@ from tautolog.core.messages.fetch_snapshot import FetchSnapshotRequest, FetchSna
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 59
-VERSIONS = (0, 1)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> FetchSnapshotResponse:  # noqa: ARG001  # every handler is called alike
     """Answer with the requested bytes of the snapshot."""

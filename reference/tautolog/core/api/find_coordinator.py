@@ -16,9 +16,6 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.share.batches import is_name
 
-KEY = 10
-VERSIONS = (0, 6)
-
 GROUP: Final = 0
 SHARE: Final = 2
 SHARE_SINCE: Final = 6

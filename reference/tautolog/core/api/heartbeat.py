@@ -8,9 +8,6 @@ from tautolog.core.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 12
-VERSIONS = (0, 4)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> HeartbeatResponse:  # noqa: ARG001  # every handler is called alike
     """Record the heartbeat. During a rebalance the answer is REBALANCE_IN_PROGRESS."""

@@ -26,9 +26,6 @@ from tautolog.core.messages.incremental_alter_configs import (
 from tautolog.core.node import CONTROLLERS, Peer, Request
 from tautolog.core.services import Services
 
-KEY = 44
-VERSIONS = (0, 1)
-
 TWICE = Refusal(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once.")
 
 

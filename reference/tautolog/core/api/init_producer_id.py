@@ -13,8 +13,8 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.transactions.coordinator import Identity
 
-KEY = 22
 VERSIONS = (0, 5)
+"""Version 6 (two-phase commit, KIP-939) is unstable, and Kafka does not advertise it."""
 
 _NONE: Final = -1
 _FENCED_SINCE: Final = 4

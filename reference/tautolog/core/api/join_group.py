@@ -9,9 +9,6 @@ from tautolog.core.messages.join_group import JoinGroupRequest
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 11
-VERSIONS = (0, 9)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Answer at once with an error or the current generation, or later when all members have joined."""

@@ -13,9 +13,6 @@ from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 13
-VERSIONS = (0, 5)
-
 _MEMBERS = Level(attrgetter("member_id", "group_instance_id"))
 
 

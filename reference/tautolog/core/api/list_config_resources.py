@@ -17,9 +17,6 @@ from tautolog.core.messages.list_config_resources import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 74
-VERSIONS = (0, 1)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> ListConfigResourcesResponse:  # noqa: ARG001  # every handler is called alike
     """List the resources of the requested types."""

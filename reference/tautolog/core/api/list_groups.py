@@ -15,9 +15,6 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.slices import RECORD, Work
 
-KEY = 16
-VERSIONS = (0, 5)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
     """List the groups that match the filters. Filters ignore case, and an empty filter matches all groups."""

@@ -35,9 +35,6 @@ from tautolog.core.services import Services
 from tautolog.core.slices import ENTRY, Work
 from tautolog.core.steps import Steps
 
-KEY = 2
-VERSIONS = (1, 11)
-
 LATEST: Final = -1
 EARLIEST: Final = -2
 MAX_TIMESTAMP: Final = -3

@@ -11,9 +11,6 @@ from tautolog.core.messages.list_partition_reassignments import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 46
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """List the reassignments of the requested partitions, or all."""

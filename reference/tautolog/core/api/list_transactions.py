@@ -19,9 +19,6 @@ from tautolog.core.services import Services
 from tautolog.core.slices import RECORD, Work
 from tautolog.core.transactions.transaction import State, Transaction
 
-KEY = 66
-VERSIONS = (0, 2)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
     """List the transactions that pass all filters."""

@@ -29,9 +29,6 @@ from tautolog.core.metadata.records import NO_LEADER
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 3
-VERSIONS = (0, 13)
-
 NOT_ASKED: Final = -(1 << 31)
 """The value of authorized operations that were not requested."""
 

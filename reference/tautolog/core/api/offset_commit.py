@@ -22,9 +22,6 @@ from tautolog.core.metadata.image import Topic
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 8
-VERSIONS = (2, 10)
-
 _Asked = tuple[OffsetCommitResponseTopic, Topic, list[OffsetCommitRequestPartition]]
 
 

@@ -14,9 +14,6 @@ from tautolog.core.messages.offset_delete import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 47
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Delete the committed offsets. Missing partitions and topics that the group still reads get an error."""

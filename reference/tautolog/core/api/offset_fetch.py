@@ -26,9 +26,6 @@ from tautolog.core.messages.offset_fetch import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 9
-VERSIONS = (1, 10)
-
 NOTHING = -1
 _BY_NAME = Level(attrgetter("name"), "partition_indexes")
 _BY_ID = Level(attrgetter("topic_id"), "partition_indexes")

@@ -16,9 +16,6 @@ from tautolog.core.messages.offset_for_leader_epoch import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 23
-VERSIONS = (2, 4)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> OffsetForLeaderEpochResponse:  # noqa: ARG001  # every handler is called alike
     """Answer for each requested partition. If the epoch is newer than that of the leader, the answer is (-1, -1)."""

@@ -45,9 +45,7 @@ from tautolog.core.slices import BUDGET, FILE, Work
 from tautolog.core.timers import Action
 from tautolog.core.transactions.verification import Errors
 
-KEY = 0
-VERSIONS = (0, 13)
-REFUSED = (0, 2)
+ADVERTISED_SINCE = 0
 
 ADMIN_CLIENT_ID: Final = "__admin_client"
 """The client id with which Kafka lets a client write to internal topics."""

@@ -15,9 +15,6 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.share.records import Key
 
-KEY = 84
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Answer when the leader epoch of the reader is committed. From then on, writes of earlier leaders are refused."""

@@ -7,9 +7,6 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.quorum.voter_changes import remove_voter
 from tautolog.core.services import Services
 
-KEY = 81
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Remove the voter, and answer when the change is committed."""

@@ -10,9 +10,6 @@ from tautolog.core.messages.sasl_authenticate import SaslAuthenticateResponse
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 36
-VERSIONS = (0, 2)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> SaslAuthenticateResponse:  # noqa: ARG001  # every handler is called alike
     """Refuse the request."""

@@ -10,9 +10,6 @@ from tautolog.core.messages.sasl_handshake import SaslHandshakeResponse
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 17
-VERSIONS = (0, 1)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> SaslHandshakeResponse:  # noqa: ARG001  # every handler is called alike
     """Refuse the request."""

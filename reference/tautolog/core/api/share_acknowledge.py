@@ -6,9 +6,6 @@ from tautolog.core.messages.share_acknowledge import ShareAcknowledgeRequest
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 79
-VERSIONS = (1, 2)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Answer when the acknowledgements are stored."""

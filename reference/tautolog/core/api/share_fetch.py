@@ -9,9 +9,6 @@ from tautolog.core.messages.share_fetch import ShareFetchRequest
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 78
-VERSIONS = (1, 2)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Answer when there are records, or after the longest wait."""

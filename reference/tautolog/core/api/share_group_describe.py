@@ -20,9 +20,6 @@ from tautolog.core.messages.share_group_describe import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 77
-VERSIONS = (1, 1)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Describe each group, or answer with an error for it."""

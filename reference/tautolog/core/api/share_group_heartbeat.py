@@ -9,9 +9,6 @@ from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequ
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 76
-VERSIONS = (1, 1)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Answer when all changes of the group are committed."""

@@ -31,9 +31,6 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.topic_partition import TopicIdPartition
 
-KEY = 89
-VERSIONS = (0, 1)
-
 _NOT_STORED = 1
 _AVAILABLE = 3
 

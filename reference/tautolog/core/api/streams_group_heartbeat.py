@@ -10,9 +10,6 @@ from tautolog.core.messages.streams_group_heartbeat import StreamsGroupHeartbeat
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 88
-VERSIONS = (0, 1)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Answer when all changes of the group are committed."""

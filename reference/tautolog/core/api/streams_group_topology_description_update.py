@@ -14,9 +14,6 @@ from tautolog.core.messages.streams_group_topology_description_update import (
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 93
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> StreamsGroupTopologyDescriptionUpdateResponse:  # noqa: ARG001  # every handler is called alike
     """Keep the description if it comes from a member with the current topology."""

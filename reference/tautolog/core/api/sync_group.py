@@ -6,9 +6,6 @@ from tautolog.core.messages.sync_group import SyncGroupRequest
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 14
-VERSIONS = (0, 5)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Answer at once with an error or the assignment of a stable group, or later when the leader has sent the assignment."""

@@ -27,9 +27,6 @@ from tautolog.core.services import Services
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.core.transactions.verification import Errors, Question
 
-KEY = 28
-VERSIONS = (0, 6)
-
 _ABORTABLE_SINCE: Final = 4
 _ADDS_SINCE: Final = 5
 _IDS_SINCE: Final = 6

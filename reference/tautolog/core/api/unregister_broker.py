@@ -6,9 +6,6 @@ from tautolog.core.messages.unregister_broker import UnregisterBrokerRequest, Un
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 64
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Unregister the broker. Its partitions get other leaders first."""

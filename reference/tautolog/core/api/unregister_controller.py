@@ -11,9 +11,6 @@ from tautolog.core.messages.unregister_controller import UnregisterControllerReq
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 94
-VERSIONS = (0, 0)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> UnregisterControllerResponse:  # noqa: ARG001  # every handler is called alike
     """Say whether the controller is still registered."""

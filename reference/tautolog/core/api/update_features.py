@@ -19,9 +19,6 @@ from tautolog.core.metadata.records import FeatureLevelRecord
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 57
-VERSIONS = (0, 2)
-
 _QUORUM_LEVEL = ("kraft.version", 1)
 _UPGRADE = 1
 _DOWNGRADES = (2, 3)

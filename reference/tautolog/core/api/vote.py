@@ -6,9 +6,6 @@ from tautolog.core.messages.vote import VoteRequest
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-KEY = 52
-VERSIONS = (0, 2)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Vote for the candidate, or refuse."""

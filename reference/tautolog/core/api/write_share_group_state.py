@@ -14,9 +14,6 @@ from tautolog.core.services import Services
 from tautolog.core.share.batches import Batch, Stored
 from tautolog.core.share.records import Key
 
-KEY = 85
-VERSIONS = (0, 1)
-
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
     """Answer when the states are committed."""

@@ -24,9 +24,6 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.records.control import ControlType, EndMarker
 from tautolog.core.services import Services
 
-KEY = 27
-VERSIONS = (1, 2)
-
 TIMEOUT_MS: Final = 5000
 _NEW_EPOCHS: Final = 2
 

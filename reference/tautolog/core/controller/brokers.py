@@ -22,6 +22,7 @@ from tautolog.core.controller import elections
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.elections import Rules
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.api_versions import ApiVersionsRequest
 from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
 from tautolog.core.messages.broker_registration import BrokerRegistrationRequest
@@ -39,7 +40,7 @@ from tautolog.core.protections import Protection
 from tautolog.core.situations import Situation
 from tautolog.core.timers import Timer
 
-PROBE: Final = 18, (3, 4)
+PROBE: Final = api_keys.API_VERSIONS, (3, 4)
 PROBE_TIMEOUT_MS: Final = 1000
 PROBE_PAUSES_MS: Final = 4, 256
 """The shortest and the longest pause between two probes. Each pause is twice as long as the one before."""

@@ -16,6 +16,7 @@ from typing import Final, cast
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Source
 from tautolog.core.errors import ErrorCode, InvariantBroken
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.fetch import (
     FetchPartition,
     FetchRequest,
@@ -35,7 +36,7 @@ from tautolog.core.records.errors import RecordsError
 from tautolog.core.runtime import Runtime
 from tautolog.core.situations import Situation
 
-FETCH: Final = 1, (17, 18)
+FETCH: Final = api_keys.FETCH, (17, 18)
 CHANNEL: Final = "replication"
 ANSWER_MS: Final = 2500
 """Unless `replica.socket.timeout.ms` is set, a fetch is repeated on a new connection after its maximal wait and this time without a byte.

@@ -15,6 +15,7 @@ from typing import Final, cast
 
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.alter_partition import (
     AlterPartitionRequest,
     AlterPartitionRequestPartitionData,
@@ -29,7 +30,7 @@ from tautolog.core.node import Answer, Durable, Outcome
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime import Runtime
 
-ALTER_PARTITION: Final = 56, (3, 3)
+ALTER_PARTITION: Final = api_keys.ALTER_PARTITION, (3, 3)
 RETRY_MS: Final = 50
 
 

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final, cast
 
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.vote import (
     NodeEndpoint,
     VoteRequest,
@@ -27,7 +28,7 @@ from tautolog.core.protections import Protection
 from tautolog.core.quorum.member import TOPIC, Member
 from tautolog.core.quorum.state import NOBODY
 
-VOTE: Final = 52, (2, 2)
+VOTE: Final = api_keys.VOTE, (2, 2)
 CHANNEL: Final = "quorum"
 
 

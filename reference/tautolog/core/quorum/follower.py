@@ -15,6 +15,7 @@ from typing import Final, cast
 
 from tautolog.core.control import METADATA_FETCHES, VOTES
 from tautolog.core.errors import ErrorCode, InvariantBroken
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
 from tautolog.core.messages.fetch import ReplicaState as Replica
 from tautolog.core.messages.fetch_snapshot import (
@@ -33,8 +34,8 @@ from tautolog.core.quorum.state import NOBODY
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.timers import Action, Timer
 
-FETCH: Final = 1, (17, 18)
-FETCH_SNAPSHOT: Final = 59, (1, 1)
+FETCH: Final = api_keys.FETCH, (17, 18)
+FETCH_SNAPSHOT: Final = api_keys.FETCH_SNAPSHOT, (1, 1)
 CHANNEL: Final = METADATA_FETCHES
 
 STAGGER_MS: Final = 30

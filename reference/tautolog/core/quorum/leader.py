@@ -15,6 +15,7 @@ from typing import Final
 import attrs
 
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.begin_quorum_epoch import (
     BeginQuorumEpochRequest,
     BeginQuorumEpochRequestPartitionData,
@@ -46,8 +47,8 @@ from tautolog.core.records.record import Pair
 from tautolog.core.situations import Situation
 from tautolog.core.timers import Timer
 
-BEGIN: Final = 53, (1, 1)
-END: Final = 54, (1, 1)
+BEGIN: Final = api_keys.BEGIN_QUORUM_EPOCH, (1, 1)
+END: Final = api_keys.END_QUORUM_EPOCH, (1, 1)
 CHANNEL: Final = "quorum"
 
 

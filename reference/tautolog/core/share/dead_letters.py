@@ -17,6 +17,7 @@ from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource, Value
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from tautolog.core.metadata.publisher import Metadata
@@ -31,7 +32,7 @@ from tautolog.core.share.in_flight import Undeliverable
 from tautolog.core.topic_creation import TopicCreation
 
 CHANNEL: Final = "dead-letters"
-PRODUCE: Final = 0, (13, 13)
+PRODUCE: Final = api_keys.PRODUCE, (13, 13)
 TIMEOUT_MS: Final = 5000
 MOST_BYTES: Final = 1 << 20
 """One request has the dead letters for about this many bytes of records."""

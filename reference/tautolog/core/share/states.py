@@ -13,6 +13,7 @@ from tautolog.core.channel import BrokerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
 from tautolog.core.journal import coordinator_of
+from tautolog.core.messages import api_keys
 from tautolog.core.messages import read_share_group_state as reading
 from tautolog.core.messages import write_share_group_state as writing
 from tautolog.core.messages._base import Message
@@ -24,8 +25,8 @@ from tautolog.core.share.batches import Batch, Stored, name_of
 from tautolog.core.share.records import Key
 
 CHANNEL: Final = "share"
-READ: Final = 84, (0, 0)
-WRITE: Final = 85, (1, 1)
+READ: Final = api_keys.READ_SHARE_GROUP_STATE, (0, 0)
+WRITE: Final = api_keys.WRITE_SHARE_GROUP_STATE, (1, 1)
 RETRY_MS: Final = 50
 
 _NOT_READY: Final = {

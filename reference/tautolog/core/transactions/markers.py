@@ -14,6 +14,7 @@ import attrs
 
 from tautolog.core.channel import BrokerChannel
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.write_txn_markers import (
     WritableTxnMarker,
     WritableTxnMarkerTopic,
@@ -28,7 +29,7 @@ from tautolog.core.runtime import Runtime
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.core.transactions.transaction import State, Transaction
 
-WRITE: Final = 27, (1, 2)
+WRITE: Final = api_keys.WRITE_TXN_MARKERS, (1, 2)
 CHANNEL: Final = "markers"
 TIMEOUT_MS: Final = 5000
 RETRY_MS: Final = 20, 1000

@@ -18,6 +18,7 @@ import attrs
 from tautolog.core.channel import BrokerChannel
 from tautolog.core.errors import ErrorCode
 from tautolog.core.journal import coordinator_of
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.add_partitions_to_txn import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
@@ -32,7 +33,7 @@ from tautolog.core.ports import Action
 from tautolog.core.runtime import Runtime
 from tautolog.core.topic_partition import TopicPartition
 
-ADD_PARTITIONS: Final = 24, (4, 5)
+ADD_PARTITIONS: Final = api_keys.ADD_PARTITIONS_TO_TXN, (4, 5)
 CHANNEL: Final = "transactions"
 TIMEOUT_MS: Final = 1000
 RETRY_MS: Final = 5

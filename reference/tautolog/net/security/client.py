@@ -10,6 +10,7 @@ from typing import Any, Final
 from urllib.parse import quote_plus, unquote, urlencode, urlsplit
 
 from tautolog.core.messages._base import Message
+from tautolog.core.messages.api_keys import SASL_AUTHENTICATE, SASL_HANDSHAKE
 from tautolog.core.messages.sasl_authenticate import SaslAuthenticateRequest
 from tautolog.core.messages.sasl_handshake import SaslHandshakeRequest
 from tautolog.core.security import scram
@@ -19,8 +20,6 @@ from tautolog.net.security.settings import (
     MAX_FILE_BYTES,
     OAUTHBEARER,
     PLAIN,
-    SASL_AUTHENTICATE,
-    SASL_HANDSHAKE,
     SecurityProtocol,
     Settings,
     SettingsError,

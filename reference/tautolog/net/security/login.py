@@ -23,6 +23,15 @@ from typing import Any, Final
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Buffer, Message
+from tautolog.core.messages.api_keys import (
+    API_VERSIONS,
+    FETCH,
+    JOIN_GROUP,
+    SASL_AUTHENTICATE,
+    SASL_HANDSHAKE,
+    SHARE_FETCH,
+    SYNC_GROUP,
+)
 from tautolog.core.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
 from tautolog.core.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
 from tautolog.core.ports import Instant
@@ -33,16 +42,15 @@ from tautolog.net.listener import Listener
 from tautolog.net.security.connections import CheckedConnection, SecureConnection
 from tautolog.net.security.mechanisms import INVALID_TOKEN, Exchange, Step, Success, TokenError, advance
 from tautolog.net.security.policy import Policy
-from tautolog.net.security.settings import SASL_AUTHENTICATE, SASL_HANDSHAKE
-from tautolog.wire.codec import API_VERSIONS, decode_request
+from tautolog.wire.codec import decode_request
 from tautolog.wire.frames import SIZE_BYTES
 
 MOST_API_VERSIONS: Final = 4
 """A client repeats ApiVersions if the broker does not know its version."""
 LONGEST_LOGIN_MS: Final = 2**31 - 1
 """Some clients keep the lifetime in a timer of 32 bits."""
-WAITING: Final = frozenset({1, 11, 14, 78})
-"""Fetch, JoinGroup, SyncGroup and ShareFetch: the client decides how long they wait, and their answers have new data."""
+WAITING: Final = frozenset({FETCH, JOIN_GROUP, SYNC_GROUP, SHARE_FETCH})
+"""The client decides how long these requests wait, and their answers have new data."""
 
 
 def connections_of(policy: Policy) -> Callable[[Listener], Connection]:

@@ -11,8 +11,6 @@ from typing import Final, TypeAlias
 Settings: TypeAlias = Mapping[str, str]
 """Configs with Kafka's names, without the prefix of a listener."""
 
-SASL_HANDSHAKE: Final = 17
-SASL_AUTHENTICATE: Final = 36
 PLAIN: Final = "PLAIN"
 OAUTHBEARER: Final = "OAUTHBEARER"
 MAX_FILE_BYTES: Final = 4 * 1024 * 1024

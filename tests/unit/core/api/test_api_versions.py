@@ -4,7 +4,6 @@ import pytest
 
 from support.whole_broker import PEER, WholeBroker
 from tautolog.core import api
-from tautolog.core.api import api_versions
 from tautolog.core.messages.api_versions import ApiVersionsRequest
 from tautolog.core.messages.metadata import MetadataRequest
 from tautolog.core.node import Disconnect, Reply, Request
@@ -158,7 +157,7 @@ def test_unknown_api_versions_version_gets_the_supported_versions(world, version
     (reply,) = world.broker.outbox
     assert isinstance(reply, Reply)
     assert reply.message.error_code == 35
-    assert [(k.api_key, k.min_version, k.max_version) for k in reply.message.api_keys] == [(18, *api_versions.VERSIONS)]
+    assert [(k.api_key, k.min_version, k.max_version) for k in reply.message.api_keys] == [(18, 0, 5)]
 
 
 @pytest.mark.parametrize(("key", "version"), [(3, 14), (3, -1), (0, 2), (1, 3), (999, 0), (-1, 0), (76, 0), (52, 0)])

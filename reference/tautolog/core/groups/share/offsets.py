@@ -19,6 +19,7 @@ from tautolog.core.groups.share.heartbeats import NO_OFFSET, ShareHeartbeats
 from tautolog.core.groups.share.states import Errors, ShareStates, Summaries
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import Journal
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.list_offsets import (
     ListOffsetsPartition,
     ListOffsetsRequest,
@@ -29,7 +30,7 @@ from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Outcome
 from tautolog.core.topic_partition import TopicIdPartition
 
-LIST_OFFSETS: Final = 2, (11, 11)
+LIST_OFFSETS: Final = api_keys.LIST_OFFSETS, (11, 11)
 CHANNEL: Final = "end-offsets"
 TIMEOUT_MS: Final = 5000
 _END: Final = -1

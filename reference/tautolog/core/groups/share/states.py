@@ -13,6 +13,7 @@ from typing import Any, Final, TypeAlias
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.journal import Journal
+from tautolog.core.messages import api_keys
 from tautolog.core.messages import delete_share_group_state as deleting
 from tautolog.core.messages import initialize_share_group_state as initializing
 from tautolog.core.messages import read_share_group_state_summary as reading
@@ -23,9 +24,9 @@ from tautolog.core.share.states import States
 from tautolog.core.topic_creation import TopicCreation
 from tautolog.core.topic_partition import TopicIdPartition
 
-INITIALIZE: Final = 83, (0, 0)
-DELETE: Final = 86, (0, 0)
-READ_SUMMARY: Final = 87, (1, 1)
+INITIALIZE: Final = api_keys.INITIALIZE_SHARE_GROUP_STATE, (0, 0)
+DELETE: Final = api_keys.DELETE_SHARE_GROUP_STATE, (0, 0)
+READ_SUMMARY: Final = api_keys.READ_SHARE_GROUP_STATE_SUMMARY, (1, 1)
 
 Errors: TypeAlias = dict[TopicIdPartition, ErrorCode]
 Summaries: TypeAlias = dict[TopicIdPartition, reading.PartitionResult | ErrorCode]
