@@ -90,3 +90,12 @@ def escape_record(record: logging.LogRecord) -> bool:
     if record.exc_info and not record.exc_text:
         record.exc_text = escaped_lines(logging.Formatter().formatException(record.exc_info))
     return True
+
+
+def count(number: int, noun: str) -> str:
+    """Return a number with its noun.
+
+    >>> count(1, "record"), count(3, "record")
+    ('1 record', '3 records')
+    """
+    return f"{number} {noun}{'' if number == 1 else 's'}"

@@ -16,8 +16,10 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.remote import Cluster, Failed, cluster_options
-from tautolog.client.reading.link import ask_any
+from tautolog.cli.remote import cluster_options
+from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
+from tautolog.client.link import ask_any
 from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
 from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
 from tautolog.core.messages.describe_acls import DescribeAclsRequest
@@ -112,7 +114,7 @@ def _options(command: Callable[..., None]) -> Callable[..., Any]:
     return wrapped
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def acl() -> None:
     """Add, list and delete permissions (ACLs).
 

@@ -20,15 +20,17 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.produce import FLUSH_SECONDS, Sender
-from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
-from tautolog.cli.topic import HELP, change_configs, create_topic, describe_topic
+from tautolog.cli.remote import cluster_options, pairs
 from tautolog.client import backup_file, nulls, positions
+from tautolog.client.admin.topics import change_configs, create_topic, describe_topic
 from tautolog.client.backup_file import Content, Header
+from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
+from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.positions import by_index
 from tautolog.client.reading.fetching import Fetcher
-from tautolog.client.reading.link import CHANGE_MS, connect
 from tautolog.client.records import Outgoing
+from tautolog.client.sending import FLUSH_SECONDS, Sender
 from tautolog.net.directory import sync_folder
 
 if TYPE_CHECKING:
@@ -40,7 +42,7 @@ OVERHEAD_BYTES: Final = 128
 NO_LIMIT: Final = str(2**63 - 1)
 
 
-@click.command(context_settings=HELP)
+@click.command()
 @click.argument("topic")
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
 @cluster_options
@@ -121,7 +123,7 @@ def _deleted(_: str) -> NoReturn:
     raise Failed("the cluster deleted records before they were saved: run the backup again")
 
 
-@click.command(context_settings=HELP)
+@click.command()
 @click.argument("file", type=click.File("rb"))
 @click.option("--topic", metavar="NAME", help="Name of the new topic.  [default: as in the backup]")
 @click.option(

@@ -13,8 +13,9 @@ import attrs
 import click
 
 from tautolog.cli import printing
-from tautolog.cli.remote import Cluster, cluster_options
-from tautolog.client.reading.link import Link, Unanswered, connect
+from tautolog.cli.remote import cluster_options
+from tautolog.client.cluster import Cluster
+from tautolog.client.link import Link, Unanswered, connect
 from tautolog.client.reading.partitions import NOBODY, View, look
 
 if TYPE_CHECKING:
@@ -28,7 +29,7 @@ BROKERS: Final = ("broker", "address", "rack", "state", "leads", "replicas", "in
 PARTITIONS: Final = ("topic", "partition", "leader", "replicas", "in sync", "lag")
 
 
-@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.command()
 @click.option("--partitions", is_flag=True, help="Print the partitions, not the brokers. A terminal shows both.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options

@@ -18,9 +18,10 @@ import click
 from tautolog.cli import logs, printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.observing import FORMATS
-from tautolog.cli.remote import Cluster, cluster_options
+from tautolog.cli.remote import cluster_options
 from tautolog.cli.serve import parse_address
 from tautolog.cli.top import metrics_option
+from tautolog.client.cluster import Cluster
 
 
 @click.command()

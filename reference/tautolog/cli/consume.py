@@ -13,17 +13,18 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.remote import Cluster, Failed, cluster_options, with_retries
-from tautolog.cli.topic import HELP
+from tautolog.cli.remote import cluster_options
 from tautolog.client import positions, records
+from tautolog.client.cluster import Cluster, with_retries
+from tautolog.client.errors import Failed
+from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.fetching import POLL_MS, Fetcher, Gaps
-from tautolog.client.reading.link import CHANGE_MS, connect
 
 if TYPE_CHECKING:
     from kafka import KafkaAdminClient, KafkaConsumer, TopicPartition
 
 
-@click.command(context_settings=HELP)
+@click.command()
 @click.argument("topic")
 @click.option(
     "--from",
@@ -82,7 +83,7 @@ def consume(
         with ExitStack() as stack:
             link = stack.enter_context(connect(cluster, CHANGE_MS))
             last = None if follow else positions.by_index(ends)
-            gaps = Gaps()
+            gaps = Gaps(cluster.warn)
             unreadable = gaps.report if group is None else _stop  # a commit would hide the batch from the group
             fetcher = Fetcher(link, topic, last, committed=committed, unreadable=unreadable)
             member = None if group is None else _Member(stack.enter_context(cluster.consumer(group_id=group)), topic)

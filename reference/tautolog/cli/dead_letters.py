@@ -19,12 +19,13 @@ from attrs import field, frozen
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.remote import Cluster, Failed, cluster_options
-from tautolog.cli.topic import HELP
+from tautolog.cli.remote import cluster_options
 from tautolog.client import positions
+from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import DeadLetter
+from tautolog.client.errors import Failed
+from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.fetching import Fetcher, Gaps
-from tautolog.client.reading.link import CHANGE_MS, connect
 from tautolog.client.redriving import Redrive, Refused, Sources, send_back
 
 COLUMNS: Final = ("partition", "offset", "source", "group", "attempts", "key", "reason")
@@ -70,7 +71,7 @@ class Selection:
     offset: int | None
     partition: int | None
     filters: dict[str, str]
-    gaps: Gaps = field(factory=Gaps)
+    gaps: Gaps = field(factory=lambda: Gaps(printing.problem))
 
     def read(self, cluster: Cluster, topic: str) -> Iterator[DeadLetter]:
         """Return the selected dead letters up to the current end of the topic."""
@@ -111,7 +112,7 @@ class Selection:
             )
 
 
-@click.group("dead-letters", context_settings=HELP)
+@click.group("dead-letters")
 def dead_letters() -> None:
     """List, show and redrive messages that no handler could process."""
 

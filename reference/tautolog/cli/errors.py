@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import sys
-from typing import IO, Any
+from io import TextIOWrapper
+from typing import IO, Any, NoReturn
 
 import click
 
 from tautolog.cli import printing
 
 DONE, VIOLATED, UNKNOWN, USAGE, BUG = 0, 1, 2, 64, 70
+FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+"""The errors of a full disk."""
 
 
 def abandon_output() -> None:
@@ -20,11 +24,46 @@ def abandon_output() -> None:
     os.close(nothing)
 
 
-class Usage(click.ClickException):
-    """Wrong input. The message describes the error, its place and the solution in one sentence. Exit code 64."""
-
-    exit_code = USAGE
+class Problem(click.ClickException):
+    """An error that ends a command with one sentence. Exit code 1."""
 
     def show(self, file: IO[Any] | None = None) -> None:
         """Print the message on standard error."""
         printing.problem(self.format_message(), file)
+
+
+class Usage(Problem):
+    """Wrong input. The message describes the error, its place and the solution in one sentence. Exit code 64."""
+
+    exit_code = USAGE
+
+
+def run(command: click.Command) -> NoReturn:
+    """Run the command line in `sys.argv`, and exit. Wrong usage exits with 64, an unexpected error with 70."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, TextIOWrapper):
+            stream.reconfigure(errors="backslashreplace")  # a history can hold characters that the terminal cannot show
+    try:
+        code = command.main(standalone_mode=False, prog_name="tautolog")
+    except click.exceptions.Abort:
+        sys.exit(130)
+    except click.exceptions.NoArgsIsHelpError as error:
+        printing.lines(error.format_message(), err=True)
+        sys.exit(USAGE)
+    except click.UsageError as error:
+        command = error.ctx.command_path if error.ctx else "tautolog"
+        message = error.format_message().replace("\n\t", " ")  # click lists choices in lines
+        printing.problem(f"{message.rstrip('.')} (see {command} --help)")
+        sys.exit(USAGE)
+    except click.ClickException as error:
+        printing.problem(error.format_message())
+        sys.exit(error.exit_code)
+    except Exception as error:  # noqa: BLE001  # any other error is a bug in tautolog
+        if isinstance(error, OSError) and error.errno in FULL:
+            abandon_output()
+            printing.problem(f"{error.filename or 'standard output'}: {error.strerror}")
+            sys.exit(USAGE)
+        printing.show_traceback()
+        printing.problem(f"this is a bug in tautolog: {type(error).__name__}: {error}")
+        sys.exit(BUG)
+    sys.exit(code if isinstance(code, int) else 0)

@@ -8,9 +8,10 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
-from tautolog.cli.topic import HELP
-from tautolog.client.reading.link import ANSWER_MS, connect
+from tautolog.cli.remote import cluster_options, pairs
+from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
+from tautolog.client.link import ANSWER_MS, connect
 from tautolog.core.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tautolog.core.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
 
@@ -19,7 +20,7 @@ UPDATE_FEATURES: Final = 57, 1, 2
 UPGRADE, SAFE_DOWNGRADE = 1, 2
 
 
-@click.command(context_settings=HELP)
+@click.command()
 @click.argument("changes", nargs=-1, metavar="[NAME=LEVEL]…")
 @click.option("--downgrade", is_flag=True, help="Lower the levels. Level 0 switches a feature off.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")

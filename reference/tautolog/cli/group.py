@@ -10,11 +10,12 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.remote import TIMEOUT_SECONDS, Cluster, Failed, cluster_options, is_temporary, with_retries
-from tautolog.cli.topic import HELP
+from tautolog.cli.remote import cluster_options
 from tautolog.client import positions
+from tautolog.client.cluster import TIMEOUT_SECONDS, Cluster, is_temporary, with_retries
+from tautolog.client.errors import Failed
+from tautolog.client.link import CHANGE_MS, Link, connect
 from tautolog.client.reading import groups, partitions
-from tautolog.client.reading.link import CHANGE_MS, Link, connect
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import alter_share_group_offsets as share
 
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 ALTER_SHARE_OFFSETS: Final = 91, 0, 0
 
 
-@click.group(context_settings=HELP)
+@click.group()
 def group() -> None:
     """List, describe, reset and delete groups: classic, consumer, share and streams groups."""
 

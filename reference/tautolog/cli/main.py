@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import errno
-import sys
 from importlib import import_module
-from io import TextIOWrapper
 from typing import Any
 
 import click
 
 from tautolog import __version__
-from tautolog.cli import printing
-from tautolog.cli.errors import BUG, UNKNOWN, USAGE, abandon_output
+from tautolog.cli.errors import UNKNOWN, Problem, Usage, abandon_output, run
+from tautolog.client.errors import Failed, InvalidInput
 
 COMMANDS = {
     "demo": ("demo", "Kill a broker while clients use it, then check that nothing is lost."),
@@ -47,10 +44,6 @@ COMMANDS = {
 """Command name -> its module in this package and its help line. The click command has the same name."""
 
 
-FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
-"""The errors of a full disk."""
-
-
 class Commands(click.Group):
     """A click group that imports a command when it is needed."""
 
@@ -67,12 +60,16 @@ class Commands(click.Group):
         return command
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Call the command. If the reader of its output has gone, the result is unknown."""
+        """Call the command, and give the errors of the client their exit codes. If the reader of its output has gone, the result is unknown."""
         try:
             return super().invoke(ctx)
         except BrokenPipeError:  # click would exit with 1, which means "violated"
             abandon_output()
             return UNKNOWN
+        except InvalidInput as error:
+            raise Usage(error.message) from None
+        except Failed as error:
+            raise Problem(error.message) from None
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002  # click's signature
         """List the commands without importing them."""
@@ -91,31 +88,5 @@ def tautolog() -> None:
 
 
 def main() -> None:
-    """Run the command line. Wrong usage exits with 64, an unexpected error with 70."""
-    for stream in (sys.stdout, sys.stderr):
-        if isinstance(stream, TextIOWrapper):
-            stream.reconfigure(errors="backslashreplace")  # a history can hold characters that the terminal cannot show
-    try:
-        code = tautolog.main(standalone_mode=False, prog_name="tautolog")
-    except click.exceptions.Abort:
-        sys.exit(130)
-    except click.exceptions.NoArgsIsHelpError as error:
-        printing.lines(error.format_message(), err=True)
-        sys.exit(USAGE)
-    except click.UsageError as error:
-        command = error.ctx.command_path if error.ctx else "tautolog"
-        message = error.format_message().replace("\n\t", " ")  # click lists choices in lines
-        printing.problem(f"{message.rstrip('.')} (see {command} --help)")
-        sys.exit(USAGE)
-    except click.ClickException as error:
-        printing.problem(error.format_message())
-        sys.exit(error.exit_code)
-    except Exception as error:  # noqa: BLE001  # any other error is a bug in tautolog
-        if isinstance(error, OSError) and error.errno in FULL:
-            abandon_output()
-            printing.problem(f"{error.filename or 'standard output'}: {error.strerror}")
-            sys.exit(USAGE)
-        printing.show_traceback()
-        printing.problem(f"this is a bug in tautolog: {type(error).__name__}: {error}")
-        sys.exit(BUG)
-    sys.exit(code if isinstance(code, int) else 0)
+    """Run the command line."""
+    run(tautolog)

@@ -12,6 +12,7 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
+from tautolog.text import count as count  # noqa: PLC0414  # commands use it with the functions here
 from tautolog.text import escaped, escaped_lines, json_text
 
 if TYPE_CHECKING:
@@ -121,12 +122,3 @@ def _text(value: Any) -> str:
     if isinstance(value, list):
         return ",".join(map(str, value)) or NOTHING
     return str(value)
-
-
-def count(number: int, noun: str) -> str:
-    """Return a number with its noun.
-
-    >>> count(1, "record"), count(3, "record")
-    ('1 record', '3 records')
-    """
-    return f"{number} {noun}{'' if number == 1 else 's'}"

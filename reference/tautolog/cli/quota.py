@@ -9,8 +9,10 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
-from tautolog.client.reading.link import ask_any
+from tautolog.cli.remote import cluster_options, pairs
+from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
+from tautolog.client.link import ask_any
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import alter_client_quotas as alter
 from tautolog.core.messages.describe_client_quotas import DescribeClientQuotasRequest
@@ -27,7 +29,7 @@ def _options(command: Callable[..., None]) -> Callable[..., Any]:
     return command
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def quota() -> None:
     """Set, list and delete the quotas of users, client ids and addresses."""
 

@@ -20,9 +20,11 @@ import click
 from tautolog.cli import printing
 from tautolog.cli.check import check_one, print_verdict
 from tautolog.cli.errors import Usage
-from tautolog.cli.remote import Cluster, Failed, cluster_options, pairs
-from tautolog.cli.topic import HELP, create_topic
+from tautolog.cli.remote import cluster_options, pairs
 from tautolog.client import library as client_library
+from tautolog.client.admin.topics import create_topic
+from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
 
 if TYPE_CHECKING:
     from tautolog.history.file import HistoryFile
@@ -47,7 +49,7 @@ class Workload(NamedTuple):
     replication_factor: int | None
 
 
-@click.command(context_settings={**HELP, "show_default": True})
+@click.command(context_settings={"show_default": True})
 @click.option("--seconds", type=click.FloatRange(1, 86_400), default=60, help="How long the producers send.")
 @click.option("--out", type=click.Path(dir_okay=False, path_type=Path), default="history.jsonl", help="The history.")
 @click.option(

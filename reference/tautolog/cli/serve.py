@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from tautolog.cli import printing
-from tautolog.cli.config_files import read_settings
+from tautolog.cli import errors, printing
 from tautolog.cli.errors import BUG, DONE, Usage
 from tautolog.cli.observing import Observing, observing_options
+from tautolog.client.config_files import read_settings
 
 if TYPE_CHECKING:
     from tautolog.net.run import ClientListener, Options
@@ -85,7 +85,6 @@ def serve(
     policy, interval_ms = syncing(settings, fsync, fsync_interval_ms)
     observing.take(settings, brokers or 1)
     if brokers is not None:
-        from tautolog.cli.main import main
         from tautolog.local.brokers import Plan, serve_all
 
         complaint = BrokerConfig.check(settings)
@@ -106,7 +105,11 @@ def serve(
         plan = plan._replace(own=observing.configs(brokers))
         observing.start_log()
         try:
-            return serve_all(plan, main, partial(ready, observing, place))
+            return serve_all(
+                plan,
+                partial(errors.run, click.get_current_context().find_root().command),
+                partial(ready, observing, place),
+            )
         except Refused as refusal:
             raise Usage(str(refusal)) from None
     if racks is not None:

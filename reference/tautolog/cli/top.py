@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tautolog.cli import printing
-from tautolog.cli.remote import Cluster, Failed, cluster_options
+from tautolog.cli.remote import cluster_options
 from tautolog.cli.serve import parse_address
+from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
 
 if TYPE_CHECKING:
     from rich.console import Group, RenderableType

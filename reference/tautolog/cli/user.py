@@ -11,8 +11,10 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.remote import Cluster, Failed, cluster_options
-from tautolog.client.reading.link import CHANGE_MS, FIRST, Link, connect
+from tautolog.cli.remote import cluster_options
+from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
+from tautolog.client.link import CHANGE_MS, FIRST, Link, connect
 from tautolog.core.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     ScramCredentialDeletion,
@@ -24,7 +26,7 @@ from tautolog.core.security import scram
 DESCRIBE_USERS, ALTER_USERS = (50, 0, 0), (51, 0, 0)
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group()
 def user() -> None:
     """Add, list and delete users."""
 

@@ -15,8 +15,9 @@ import click
 
 from tautolog.cli import logs, printing
 from tautolog.cli.errors import DONE, USAGE, Usage
-from tautolog.cli.remote import Failed, command_config_option
+from tautolog.cli.remote import command_config_option
 from tautolog.client import configs as client_config
+from tautolog.client.errors import Failed
 
 if TYPE_CHECKING:
     from tautolog.worker import Worker
@@ -74,7 +75,7 @@ def work(
     worker = load(target)
     security, others = client_config.split(client_config.read(command_config))
     worker.bootstrap = others.pop("bootstrap.servers", worker.bootstrap)
-    client_config.unused(list(others))
+    client_config.unused(list(others), printing.problem)
     if security is not None:
         worker.kafka |= client_config.for_aiokafka(security)
     for name, value in settings.items():

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.remote import Failed
+from tautolog.client.errors import Failed
 
 if TYPE_CHECKING:
     from rich.table import Table

@@ -17,8 +17,8 @@ from typing import IO, Any, Final, NamedTuple
 import attrs
 from attrs.validators import deep_mapping, ge, instance_of
 
-from tautolog.cli.errors import Usage
 from tautolog.client import records
+from tautolog.client.errors import InvalidInput
 
 FORMAT: Final = "tautolog-backup"
 VERSION: Final = 1
@@ -60,14 +60,14 @@ def write(file: IO[bytes], header: Header, consumed: Iterable[Any]) -> int:
 
 
 def verify(file: IO[bytes], name: str) -> Content:
-    """Read the whole file. Raises `Usage` if it is not a complete backup."""
+    """Read the whole file. Raises `InvalidInput` if it is not a complete backup."""
     header = _header(next(_lines(file, name), b""), name)
     count, largest, keys = 0, 0, True
     times: list[int] = []
     for record in read(file, name):
         count += 1
         if record.partition not in range(header.partitions):
-            raise Usage(f"{name} is damaged: line {count + 1} has no partition of the topic")
+            raise InvalidInput(f"{name} is damaged: line {count + 1} has no partition of the topic")
         largest = max(largest, record.size)
         keys = keys and record.key is not None
         if record.timestamp is not None and record.timestamp >= 0:
@@ -76,15 +76,15 @@ def verify(file: IO[bytes], name: str) -> Content:
 
 
 def read(file: IO[bytes], name: str) -> Iterator[records.Outgoing]:
-    """Yield the records. Damage may raise `Usage` only after the last one, so call `verify` first."""
+    """Yield the records. Damage may raise `InvalidInput` only after the last one, so call `verify` first."""
     lines = islice(_lines(file, name), 1, None)
     for count, line in enumerate(lines):
         if line.startswith(_END):
             if line != _END + b"%d}\n" % count or next(lines, None) is not None:
-                raise Usage(f"{name} is damaged: its end does not match its {count} records")
+                raise InvalidInput(f"{name} is damaged: its end does not match its {count} records")
             return
         yield records.from_json(line, f"{name} is damaged: line {count + 2}")
-    raise Usage(f"{name} is incomplete: its end is missing")
+    raise InvalidInput(f"{name} is incomplete: its end is missing")
 
 
 def _lines(file: IO[bytes], name: str) -> Iterator[bytes]:
@@ -93,16 +93,16 @@ def _lines(file: IO[bytes], name: str) -> Iterator[bytes]:
         with gzip.GzipFile(fileobj=file, mode="rb") as lines:
             yield from lines
     except EOFError:
-        raise Usage(f"{name} is incomplete: its end is missing") from None
+        raise InvalidInput(f"{name} is incomplete: its end is missing") from None
     except (OSError, zlib.error) as error:
-        raise Usage(f"{name} is damaged or is not a backup: {error}") from None
+        raise InvalidInput(f"{name} is damaged or is not a backup: {error}") from None
 
 
 def _header(line: bytes, name: str) -> Header:
     try:
         fields = dict(json.loads(line))
         if fields.pop(FORMAT) > VERSION:
-            raise Usage(f"{name} was written by a newer Tautolog: install that version to read it")
+            raise InvalidInput(f"{name} was written by a newer Tautolog: install that version to read it")
         return Header(**fields)
     except (ValueError, TypeError, KeyError):
-        raise Usage(f"{name} is damaged or is not a backup: its first line describes no topic") from None
+        raise InvalidInput(f"{name} is damaged or is not a backup: its first line describes no topic") from None

@@ -10,9 +10,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from tautolog.cli import printing
-from tautolog.cli.config_files import read_settings
-from tautolog.cli.errors import Usage
+from tautolog.client.config_files import read_settings
+from tautolog.client.errors import InvalidInput, Warn
 from tautolog.core.configs import definitions
 from tautolog.net.security.client import ClientSecurity
 from tautolog.net.security.settings import OAUTHBEARER, SettingsError
@@ -53,22 +52,22 @@ def split(properties: dict[str, str]) -> tuple[ClientSecurity | None, dict[str, 
         return None, others
     for name in settings:
         if name not in _OF_CLIENTS and name not in definitions.broker():
-            raise Usage(f"{name}: the client has no config with this name")
+            raise InvalidInput(f"{name}: the client has no config with this name")
     if "security.protocol" not in settings:  # the default would send everything without encryption
-        raise Usage(f"{next(iter(settings))} needs security.protocol: choose SSL, SASL_SSL or SASL_PLAINTEXT")
+        raise InvalidInput(f"{next(iter(settings))} needs security.protocol: choose SSL, SASL_SSL or SASL_PLAINTEXT")
     try:
         security = ClientSecurity(settings)
         if security.mechanism == OAUTHBEARER:
             security.token()  # the client libraries would hide the reason of a failure
     except SettingsError as error:
-        raise Usage(str(error)) from None
+        raise InvalidInput(str(error)) from None
     return security, others
 
 
-def unused(names: list[str]) -> None:
+def unused(names: list[str], warn: Warn) -> None:
     """Warn about configs of the file that have no effect. They are no error, because other programs may use the file, too."""
     if names:
-        printing.problem(f"--command-config: this command does not use {', '.join(names)}")
+        warn(f"--command-config: this command does not use {', '.join(names)}")
 
 
 def for_kafka_python(security: ClientSecurity) -> dict[str, Any]:

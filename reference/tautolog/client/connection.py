@@ -6,7 +6,7 @@ import socket
 from contextlib import suppress
 from typing import Any, Final
 
-from tautolog.cli.errors import Usage
+from tautolog.client.errors import InvalidInput
 from tautolog.core.errors import ProtocolError
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.api_keys import API_VERSIONS
@@ -63,7 +63,7 @@ class Connection:
         try:
             frame = b"".join(encode_request(key, version, self._sent, self._client_id, body))
         except ProtocolError as error:  # a name is too long, or it is no UTF-8
-            raise Usage(str(error)) from None
+            raise InvalidInput(str(error)) from None
         # a broker that throttles a client answers at once, and then does not read for that time
         self._socket.settimeout(self._seconds + (self._throttled_ms + getattr(body, "max_wait_ms", 0)) / 1000)
         self._socket.sendall(frame)

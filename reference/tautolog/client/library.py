@@ -11,14 +11,14 @@ import re
 import warnings
 from typing import Final
 
-from tautolog.cli.errors import Usage
+from tautolog.client.errors import InvalidInput
 
 LOWEST: Final = "3.0.11"
 """The first version that the commands work with. Older ones cannot add partitions, or hang after a refused record."""
 
 
 def require() -> None:
-    """Import kafka-python without its log and its warnings, because a command prints each error itself. Raises `Usage`."""
+    """Import kafka-python without its log and its warnings, because a command prints each error itself. Raises `InvalidInput`."""
     logger = logging.getLogger("kafka")
     logger.handlers, logger.propagate = [logging.NullHandler()], False
     try:
@@ -32,7 +32,7 @@ def require() -> None:
             return
         found = f"version {kafka.__version__} is installed"
     advice = f"run pip install 'kafka-python>={LOWEST}', or install Tautolog in an environment of its own"
-    raise Usage(f"this command needs kafka-python {LOWEST} or newer, but {found}: {advice}")
+    raise InvalidInput(f"this command needs kafka-python {LOWEST} or newer, but {found}: {advice}")
 
 
 def _numbers(version: str) -> list[int]:

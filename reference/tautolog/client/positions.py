@@ -9,8 +9,8 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from tautolog.cli.errors import Usage
-from tautolog.cli.remote import Cluster, Failed, with_retries
+from tautolog.client.cluster import Cluster, with_retries
+from tautolog.client.errors import Failed, InvalidInput
 
 if TYPE_CHECKING:
     from kafka import KafkaAdminClient, TopicPartition
@@ -52,7 +52,7 @@ def parse_time(text: str, option: str, expected: str = "a time (ISO-8601 or ms)"
     try:
         moment = datetime.fromisoformat(text.strip())
     except ValueError:
-        raise Usage(f"{option} {text!r}: expected {expected}") from None
+        raise InvalidInput(f"{option} {text!r}: expected {expected}") from None
     return round((moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp() * 1000)
 
 

@@ -11,8 +11,8 @@ import json
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-from tautolog.cli.errors import Usage
 from tautolog.client import positions
+from tautolog.client.errors import InvalidInput
 from tautolog.text import json_text
 
 Printer = Callable[[Any], bytes]
@@ -79,13 +79,13 @@ def printer(text: str) -> Printer:
             parts.append(b"%")
         elif sign == "%":
             if following not in TOKENS:
-                raise Usage(f"-f: %{following} is unknown: use %{' %'.join(TOKENS)} %%")
+                raise InvalidInput(f"-f: %{following} is unknown: use %{' %'.join(TOKENS)} %%")
             parts.append(TOKENS[following])
         elif sign == "\\" and following == "x":
             try:
                 parts.append(bytes([int(text[position : position + 2], 16)]))
             except ValueError:
-                raise Usage("-f: \\x takes two hexadecimal digits") from None
+                raise InvalidInput("-f: \\x takes two hexadecimal digits") from None
             position += 2
         elif sign == "\\" and following in ESCAPES:
             parts.append(ESCAPES[following])
@@ -131,28 +131,30 @@ def from_json(line: bytes, where: str) -> Outgoing:
     try:
         document = json.loads(line)
     except ValueError as error:
-        raise Usage(f"{where} is not JSON: {error}") from None
+        raise InvalidInput(f"{where} is not JSON: {error}") from None
     if not isinstance(document, dict):
-        raise Usage(f'{where} is not a JSON object such as {{"key": "k", "value": "v"}}')
+        raise InvalidInput(f'{where} is not a JSON object such as {{"key": "k", "value": "v"}}')
     known = {"key", "value", "headers", "partition", "timestamp", "topic", "offset"}
     for name in document:
         if name not in known:
-            raise Usage(f"{where}: the field {name!r} is unknown: use key, value, headers, partition, timestamp")
+            raise InvalidInput(f"{where}: the field {name!r} is unknown: use key, value, headers, partition, timestamp")
     partition, timestamp = document.get("partition"), document.get("timestamp")
     if isinstance(timestamp, str):
         timestamp = positions.parse_time(timestamp, f"{where}: timestamp")
     for name, number, least in (("partition", partition, 0), ("timestamp", timestamp, -(2**63))):
         if number is not None and (type(number) is not int or not least <= number < 2**63):
-            raise Usage(f"{where}: {name} is {number!r}: expected a whole number{'' if least else ', 0 or greater'}")
+            raise InvalidInput(
+                f"{where}: {name} is {number!r}: expected a whole number{'' if least else ', 0 or greater'}"
+            )
     headers = document.get("headers") or {}
     try:
         listed = list(headers.items()) if isinstance(headers, dict) else [(name, value) for name, value in headers]
         sent = [(str(name), _sent(value, where)) for name, value in listed]
     except (TypeError, ValueError):
-        raise Usage(f"{where}: headers must be an object or a list of pairs") from None
+        raise InvalidInput(f"{where}: headers must be an object or a list of pairs") from None
     key, value = _sent(document.get("key"), where), _sent(document.get("value"), where)
     if "key" not in document and "value" not in document:
-        raise Usage(f"{where} has neither a key nor a value")
+        raise InvalidInput(f"{where} has neither a key nor a value")
     return Outgoing(key, value, sent, partition, timestamp)
 
 
@@ -165,5 +167,5 @@ def _sent(value: Any, where: str) -> bytes | None:
         try:
             return base64.b64decode(value["base64"], validate=True)
         except (TypeError, ValueError):
-            raise Usage(f"{where}: the base64 text is not valid") from None
+            raise InvalidInput(f"{where}: the base64 text is not valid") from None
     return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode()

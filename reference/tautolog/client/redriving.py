@@ -20,14 +20,15 @@ from collections.abc import Callable, Collection, Iterable
 from functools import cache
 from typing import Final, NamedTuple
 
-from tautolog.cli.produce import Sender
-from tautolog.cli.remote import Cluster, Failed
 from tautolog.client import nulls
+from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import ABOUT, ID, OMITTED, ORIGINAL, DeadLetter
+from tautolog.client.errors import Failed
+from tautolog.client.link import Link
 from tautolog.client.reading import groups, partitions
 from tautolog.client.reading.fetching import PARTITION_BYTES, Fetched, Fetcher
-from tautolog.client.reading.link import Link
 from tautolog.client.records import Outgoing
+from tautolog.client.sending import Sender
 from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.core.records.codecs import MOST_BYTES
 from tautolog.core.topic_partition import TopicPartition

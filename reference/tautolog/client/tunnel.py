@@ -11,8 +11,8 @@ from ipaddress import ip_address
 from typing import Final
 from urllib.parse import SplitResult, urlsplit
 
-from tautolog.cli.errors import Usage
 from tautolog.client.connection import receive
+from tautolog.client.errors import InvalidInput
 
 LONGEST_HEAD: Final = 1 << 16
 
@@ -25,7 +25,7 @@ def connect(url: str, host: str, port: int, seconds: float) -> socket.socket:
     except ValueError:
         address = None, None
     if address[0] is None or address[1] is None or proxy.scheme not in {"http", "socks5", "socks5h"}:
-        raise Usage("proxy.url: write http://HOST:PORT, socks5://HOST:PORT or socks5h://HOST:PORT")
+        raise InvalidInput("proxy.url: write http://HOST:PORT, socks5://HOST:PORT or socks5h://HOST:PORT")
     connected = socket.create_connection((address[0], address[1]), seconds)
     try:
         (_http if proxy.scheme == "http" else _socks)(connected, proxy, host, port)

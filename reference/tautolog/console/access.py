@@ -16,7 +16,7 @@ from ipaddress import ip_address
 from typing import Final
 from wsgiref.types import WSGIEnvironment
 
-from tautolog.cli.errors import Usage
+from tautolog.client.errors import InvalidInput
 
 _TOKEN: Final = re.compile(r"[!-~]{16,}")
 
@@ -34,7 +34,7 @@ class Access:
 
     def __init__(self, host: str, token: str | None, *, has_login: bool) -> None:
         if token is not None and not _TOKEN.fullmatch(token):
-            raise Usage("TAUTOLOG_CONSOLE_TOKEN: use at least 16 ASCII characters, without spaces")
+            raise InvalidInput("TAUTOLOG_CONSOLE_TOKEN: use at least 16 ASCII characters, without spaces")
         self._random = token is None and (has_login or not _is_loopback(host))
         self._token = secrets.token_urlsafe(24) if self._random else token
 

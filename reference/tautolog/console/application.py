@@ -16,11 +16,11 @@ from importlib.resources import files
 from typing import Any, Final
 from wsgiref.types import StartResponse, WSGIEnvironment
 
-from tautolog.cli.errors import Usage
-from tautolog.cli.remote import Cluster, Failed
 from tautolog.client import positions, records, redriving
+from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import DeadLetter
-from tautolog.client.reading.link import connect
+from tautolog.client.errors import Failed, InvalidInput
+from tautolog.client.link import connect
 from tautolog.client.reading.overview import Overview, Row
 from tautolog.client.reading.search import Found, Query, Search, whole
 from tautolog.console import workers
@@ -85,7 +85,7 @@ class Application:
             return HTTPStatus.OK, method(_body(environ) | {"visitor": environ.get("REMOTE_ADDR")})
         except Refused as error:
             return error.status, {"error": str(error)}
-        except Usage as error:
+        except InvalidInput as error:
             return HTTPStatus.BAD_REQUEST, {"error": error.message}
         except Failed as error:
             return HTTPStatus.BAD_GATEWAY, {"error": error.message}
@@ -179,25 +179,25 @@ def _body(environ: WSGIEnvironment) -> Row:
     except (ValueError, RecursionError, OSError):
         found = None
     if not isinstance(found, dict):
-        raise Usage(f"send a JSON object of at most {MOST_BYTES} bytes")
+        raise InvalidInput(f"send a JSON object of at most {MOST_BYTES} bytes")
     return found
 
 
 def _text(asked: Row, name: str) -> str:
     value = asked.get(name) or ""
     if not isinstance(value, str) or len(value) > 4000:
-        raise Usage(f"{name} must be a text of at most 4000 characters")
+        raise InvalidInput(f"{name} must be a text of at most 4000 characters")
     return value.encode(errors="replace").decode()
 
 
 def _number(value: Any, name: str) -> int:
     if type(value) is not int or not 0 <= value < 2**63:
-        raise Usage(f"{name} must be a number from 0 to 2^63 - 1")
+        raise InvalidInput(f"{name} must be a number from 0 to 2^63 - 1")
     return value
 
 
 def _rows(asked: Row, name: str, length: int) -> list[list[int]]:
     rows = asked.get(name)
     if not isinstance(rows, list) or not all(isinstance(row, list) and len(row) == length for row in rows):
-        raise Usage(f"{name} must be a list, with {length} numbers in each entry")
+        raise InvalidInput(f"{name} must be a list, with {length} numbers in each entry")
     return [[_number(value, f"an entry of {name}") for value in row] for row in rows]

@@ -12,8 +12,7 @@ import time
 from collections import deque
 from typing import Final
 
-import click
-
+from tautolog.client.errors import ClientError
 from tautolog.client.reading.overview import Overview, Reader, total
 
 _log = logging.getLogger("tautolog.console")
@@ -61,14 +60,14 @@ class Watch:
         """Read until the process ends."""
         pause = 0.0 if self.latest is None else 1.0
         while True:
-            threading.Event().wait(pause)
+            time.sleep(pause)
             if pause >= SECONDS:
                 self.visited.wait(IDLE_SECONDS)
                 self.visited.clear()
             began = time.thread_time()
             try:
                 self.read()
-            except click.ClickException as error:
+            except ClientError as error:
                 self._failed(error.message)
             except Exception as error:  # noqa: BLE001  # the page shows it, and the console continues
                 _log.exception("the console cannot read the cluster")

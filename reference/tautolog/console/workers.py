@@ -9,26 +9,25 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.cli.errors import Usage
-from tautolog.cli.remote import Failed
+from tautolog.client.errors import Failed, InvalidInput
 
 SECONDS: Final = 5.0
 
 
 def check(url: str | None) -> None:
-    """Raise `Usage` if this is not the address of a store that several processes can use."""
+    """Raise `InvalidInput` if this is not the address of a store that several processes can use."""
     if url is None:
         return
     if url == "memory:":
-        raise Usage("the store memory: ends with its process: the console needs workers with another store")
+        raise InvalidInput("the store memory: ends with its process: the console needs workers with another store")
     try:
         from tautolog.worker.store import StoreError, open_store
     except ImportError as error:
-        raise Usage(str(error)) from None
+        raise InvalidInput(str(error)) from None
     try:
         open_store(url, "")
     except StoreError as error:
-        raise Usage(str(error)) from None
+        raise InvalidInput(str(error)) from None
 
 
 def reports(url: str, groups: Iterable[str]) -> list[dict[str, Any]]:

@@ -12,9 +12,8 @@ from support.command import command
 from support.logs import sealed
 from support.raw_client import PRODUCE, RawClient, produce_request
 from support.served import TIMEOUT_S
-from tautolog.cli import backup, produce
-from tautolog.cli.errors import Usage
-from tautolog.client import backup_file
+from tautolog.client import backup_file, positions, sending
+from tautolog.client.errors import InvalidInput
 from tautolog.core.records.record import build, records
 
 RECORDS = [
@@ -61,7 +60,7 @@ def saved(broker, run, tmp_path_factory):
 
 @pytest.mark.parametrize("timestamps", ["CreateTime", "LogAppendTime"])
 def test_restored_topic_equals_the_saved_one(broker, run, tmp_path, monkeypatch, timestamps):
-    monkeypatch.setattr(produce, "WINDOW_BYTES", 2000)
+    monkeypatch.setattr(sending, "WINDOW_BYTES", 2000)
     topic, copy, file = tmp_path.name, f"{tmp_path.name}-copy", tmp_path / "backup.gz"
     fill(broker, run, topic, f"message.timestamp.type={timestamps}")
     run("topic", "alter", topic, "--config", "message.timestamp.before.max.ms=1000")
@@ -94,12 +93,12 @@ def test_aborted_and_open_transactions_are_not_saved(broker, run, tmp_path):
 def test_each_cut_and_each_changed_byte_is_noticed(saved):
     data = saved.read_bytes()
     for at in range(len(data)):
-        with pytest.raises(Usage):
+        with pytest.raises(InvalidInput):
             backup_file.verify(io.BytesIO(data[:at]), "f")
         changed = data[:at] + bytes([data[at] ^ 4]) + data[at + 1 :]
         try:
             backup_file.verify(io.BytesIO(changed), "f")
-        except Usage:
+        except InvalidInput:
             continue
         assert gzip.decompress(changed) == gzip.decompress(data)  # for example the time in the header of gzip
 
@@ -132,7 +131,7 @@ def test_failed_backup_leaves_no_file(run, saved, tmp_path, monkeypatch):
     def out_of_range(_admin, places, **_):
         return dict.fromkeys(places, 50), dict.fromkeys(places, 60)
 
-    monkeypatch.setattr(backup.positions, "bounds", out_of_range)
+    monkeypatch.setattr(positions, "bounds", out_of_range)
     assert "deleted records before they were saved" in run("backup", saved.parent.name, tmp_path / "backup.gz")[1]
     assert list(tmp_path.iterdir()) == []
 

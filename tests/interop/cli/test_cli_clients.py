@@ -179,8 +179,8 @@ class TestProduce:
         shell = Shell(kafka.bootstrap)
         shell.ok("topic", "create", "p-wait")
         kafka.fill_disk()
-        monkeypatch.setattr("tautolog.cli.produce.NOTICE_SECONDS", 0.05)
-        monkeypatch.setattr("tautolog.cli.produce.FLUSH_SECONDS", 1)
+        monkeypatch.setattr("tautolog.client.sending.NOTICE_SECONDS", 0.05)
+        monkeypatch.setattr("tautolog.client.sending.FLUSH_SECONDS", 1)
         result = shell.runner.invoke(tautolog, "produce p-wait --acks 1 -X request.timeout.ms=500", input="x\n")
         assert result.stderr.count("still waiting") == 1
 

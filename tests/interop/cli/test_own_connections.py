@@ -12,10 +12,10 @@ from click.testing import CliRunner
 
 from support.raw_client import RawClient
 from tautolog.cli.main import tautolog
-from tautolog.cli.remote import Cluster
+from tautolog.client.cluster import Cluster
 from tautolog.client.connection import receive
+from tautolog.client.link import connect
 from tautolog.client.reading.fetching import Fetcher
-from tautolog.client.reading.link import connect
 
 
 @pytest.mark.parametrize("library", [SimpleNamespace(__version__="2.2.15"), None])

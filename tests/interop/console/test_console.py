@@ -16,7 +16,8 @@ from support.raw_client import RawClient
 from support.served import wait_for
 from tautolog.cli import top
 from tautolog.cli.main import tautolog
-from tautolog.cli.remote import Cluster, Failed
+from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
 from tautolog.client.reading.overview import Reader
 from tautolog.console.access import Access
 from tautolog.console.application import Application
@@ -179,7 +180,7 @@ def test_console_has_only_the_permissions_of_its_login(serve, tmp_path, monkeypa
         lambda: [t["topic"] for t in ask(url, "state")[1].get("reading", {}).get("topics", ())] == ["dead", "returned"]
     )
     threads = set(threading.enumerate())
-    monkeypatch.setattr("tautolog.cli.remote.ANSWER_SECONDS", 1)
+    monkeypatch.setattr("tautolog.client.cluster.ANSWER_SECONDS", 1)
     with pytest.raises(Failed):
         Reader(Cluster(broker.bootstrap, {})).read()
     assert set(threading.enumerate()) <= threads

@@ -6,10 +6,10 @@ import pytest
 
 from support.observed import write
 from support.raw_client import RawClient
-from tautolog.cli.remote import Cluster
+from tautolog.client.cluster import Cluster
+from tautolog.client.link import connect
 from tautolog.client.positions import Position
 from tautolog.client.reading import search
-from tautolog.client.reading.link import connect
 from tautolog.core.records.record import Record
 
 

@@ -25,7 +25,7 @@ def test_any_line_is_read_or_gets_a_clear_error(line):
     text = "line 1"
     try:
         records.from_json(line, "line 1")
-    except records.Usage as usage:
+    except records.InvalidInput as usage:
         text = usage.message
     assert text.startswith("line 1")
 
@@ -35,6 +35,6 @@ def test_any_format_is_compiled_or_refused(text):
     record = SimpleNamespace(topic="t", partition=3, offset=4, timestamp=5, key=None, value=b"v", headers=[])
     try:
         printer = records.printer(text)
-    except records.Usage:
+    except records.InvalidInput:
         return
     assert isinstance(printer(record), bytes)

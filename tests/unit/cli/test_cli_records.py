@@ -8,10 +8,12 @@ import pytest
 from kafka.errors import KafkaTimeoutError
 
 from tautolog.cli.errors import Usage
-from tautolog.cli.produce import FLUSH_SECONDS, Sender
-from tautolog.cli.remote import Cluster, Failed, error_in, pairs
+from tautolog.cli.remote import pairs
 from tautolog.client import positions, records
+from tautolog.client.cluster import Cluster, error_in
+from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.positions import Position
+from tautolog.client.sending import FLUSH_SECONDS, Sender
 
 
 def record(**fields):
@@ -55,7 +57,7 @@ class TestFormat:
 
     @pytest.mark.parametrize("text", ["%z", "%", r"\xzz", r"\x"])
     def test_invalid_formats_are_refused(self, text):
-        with pytest.raises(Usage, match=r"^-f: "):
+        with pytest.raises(InvalidInput, match=r"^-f: "):
             records.printer(text)
 
 
@@ -80,7 +82,7 @@ class TestJson:
         ],
     )
     def test_invalid_json_records_are_refused(self, line, text):
-        with pytest.raises(Usage) as caught:
+        with pytest.raises(InvalidInput) as caught:
             records.from_json(line, "line 3")
         assert str(caught.value.message).startswith(text)
 
@@ -112,7 +114,7 @@ class TestPositions:
 
     @pytest.mark.parametrize("text", ["", "soon", "--1", "1.5", "@x", "²", "2026-13-01"])
     def test_invalid_positions_are_refused(self, text):
-        with pytest.raises(Usage, match=r"^--to "):
+        with pytest.raises(InvalidInput, match=r"^--to "):
             positions.parse(text, "--to")
 
     def test_offsets_are_limited_to_the_existing_range(self):
@@ -137,7 +139,7 @@ class TestCluster:
 
     @pytest.mark.parametrize("text", ["", ",", "h:0", "h:x", ":9092", "h:70000", "h:²"])
     def test_invalid_addresses_are_refused(self, text):
-        with pytest.raises(Usage, match=r"^--bootstrap"):
+        with pytest.raises(InvalidInput, match=r"^--bootstrap"):
             Cluster(text, {})
 
     def test_refusal_names_object_cluster_and_reason(self):

@@ -3,7 +3,7 @@
 import logging
 
 from tautolog.cli import logs
-from tautolog.cli.config_files import read_properties, read_settings
+from tautolog.client.config_files import read_properties, read_settings
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.local.brokers import Plan, configure
 

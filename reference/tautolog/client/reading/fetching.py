@@ -7,16 +7,15 @@ batch at a time. A byte of a header name that is no UTF-8 becomes U+FFFD, as in 
 
 from __future__ import annotations
 
-import threading
 import time
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
-from tautolog.cli import printing
-from tautolog.cli.remote import TIMEOUT_SECONDS, Failed, is_temporary
 from tautolog.client import library as client_library
+from tautolog.client.cluster import TIMEOUT_SECONDS, is_temporary
+from tautolog.client.errors import Failed, Warn
+from tautolog.client.link import Link, Unanswered, Unsupported
 from tautolog.client.reading import partitions
-from tautolog.client.reading.link import Link, Unanswered, Unsupported
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from tautolog.core.records.batch import MAGIC, OVERHEAD, Batch, check
@@ -47,13 +46,14 @@ class Fetched(NamedTuple):
 class Gaps:
     """Reports each batch that cannot be read, and lets the command fail at its end. So one batch does not hide the others."""
 
-    def __init__(self) -> None:
+    def __init__(self, warn: Warn) -> None:
+        self._warn = warn
         self._count = 0
 
     def report(self, reason: str) -> None:
         """Say that a batch is left out."""
         self._count += 1
-        printing.problem(reason)
+        self._warn(reason)
 
     def fail_if_any(self) -> None:
         """Raise `Failed` if a batch was left out."""
@@ -66,7 +66,8 @@ class Fetcher:
 
     A position is always the offset after the last record that was yielded, so a caller can stop at any record and commit it.
     Nothing is left out in silence: `unreadable` is told of a batch that cannot be decoded, and `deleted` of records that the
-    cluster no longer has. The read continues after them, unless the function raises an exception.
+    cluster no longer has. The read continues after them, unless the function raises an exception. The default of `deleted` is a
+    warning.
     """
 
     def __init__(
@@ -77,12 +78,12 @@ class Fetcher:
         *,
         committed: bool,
         unreadable: Callable[[str], None],
-        deleted: Callable[[str], None] = printing.problem,
+        deleted: Callable[[str], None] | None = None,
     ) -> None:
         self.positions: dict[int, int] = {}
         self._link, self._topic, self._ends = link, topic, ends
         self._committed = committed
-        self._unreadable, self._deleted = unreadable, deleted
+        self._unreadable, self._deleted = unreadable, deleted or link.cluster.warn
         self._leaders: dict[int, int] = {}
         self._trouble = ""
         """Why the last poll could not read a partition."""
@@ -121,7 +122,7 @@ class Fetcher:
             self._stalled_seconds = 0.0
             return
         if self._trouble or not wanted:
-            threading.Event().wait(0.1)
+            time.sleep(0.1)
         self._stalled(time.monotonic() - began)
 
     def _stalled(self, seconds: float) -> None:
@@ -130,7 +131,7 @@ class Fetcher:
             partition = f"partition {left[0]} gave no record at offset {self.positions[left[0]]} for {WAIT_SECONDS:g} s"
             raise Failed(f"{partition}: {self._trouble}" if self._trouble else partition)
         if self._trouble and before // TIMEOUT_SECONDS < self._stalled_seconds // TIMEOUT_SECONDS:
-            printing.problem(f"still waiting for records: {self._trouble}")
+            self._link.cluster.warn(f"still waiting for records: {self._trouble}")
 
     def _find_leaders(self) -> None:
         self._trouble = ""

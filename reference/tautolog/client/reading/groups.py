@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.client.reading.link import Link
+from tautolog.client.link import Link
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.subscription import read_assignment
 from tautolog.core.messages import describe_share_group_offsets as share

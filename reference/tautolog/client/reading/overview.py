@@ -17,10 +17,9 @@ from typing import Any, Final, TypeVar
 import attrs
 from prometheus_client.parser import text_string_to_metric_families
 
-from tautolog.cli import printing
-from tautolog.cli.remote import Cluster
+from tautolog.client.cluster import Cluster
+from tautolog.client.link import Link, connect
 from tautolog.client.reading import groups, partitions
-from tautolog.client.reading.link import Link, connect
 from tautolog.client.reading.partitions import EARLIEST, LATEST, NOBODY, View
 from tautolog.core.topic_partition import TopicPartition
 
@@ -220,7 +219,7 @@ def _problems(view: View, brokers: list[Row]) -> list[str]:
     if view.controller == NOBODY:
         found.append("there is no active controller")
     if offline := sum(partition.leader < 0 for partition in view.partitions):
-        found.append(f"{printing.count(offline, 'partition')} without a leader")
+        found.append(f"{count(offline, 'partition')} without a leader")
     if behind := sum(partition.leader >= 0 and not partition.healthy for partition in view.partitions):
-        found.append(printing.count(behind, "under-replicated partition"))
+        found.append(count(behind, "under-replicated partition"))
     return found

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.client.reading.link import Link, Unanswered, Unsupported
+from tautolog.client.link import Link, Unanswered, Unsupported
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import describe_quorum as quorum
 from tautolog.core.messages.describe_cluster import DescribeClusterRequest

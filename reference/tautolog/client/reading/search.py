@@ -16,11 +16,11 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from tautolog.cli.remote import Failed
+from tautolog.client.errors import Failed
+from tautolog.client.link import Link
 from tautolog.client.positions import Position
 from tautolog.client.reading import partitions
 from tautolog.client.reading.fetching import FETCH
-from tautolog.client.reading.link import Link
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from tautolog.core.records.batch import Batch

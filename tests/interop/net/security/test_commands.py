@@ -134,7 +134,7 @@ def test_node_says_why_it_cannot_connect(tmp_path, name, value, reason):
 
 @pytest.mark.parametrize("protocol", ["PLAINTEXT", "SSL"])
 def test_limit_of_connections_is_named_as_a_possible_reason(serve, run, monkeypatch, protocol):
-    monkeypatch.setattr("tautolog.cli.remote.ANSWER_SECONDS", 1)
+    monkeypatch.setattr("tautolog.client.cluster.ANSWER_SECONDS", 1)
     broker = serve({"max.connections.per.ip.overrides": "127.0.0.1:0"})
     config = {"bootstrap.servers": broker.bootstrap, "security.protocol": protocol}
     assert "limit of connections" in run(config, "topic list", code=1)

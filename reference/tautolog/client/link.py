@@ -10,8 +10,9 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any, Final
 
-from tautolog.cli.remote import BROKEN, Cluster, Failed
+from tautolog.client.cluster import BROKEN, Cluster
 from tautolog.client.connection import Api
+from tautolog.client.errors import Failed
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from tautolog.cli.errors import Usage
+from tautolog.client.errors import InvalidInput
 
 _CONTINUED = re.compile(r"(\\\\|(?:\A|\n)[ \t]*[#!].*)|\\\n[ \t]*")
 """The end of a continued line. The group has the text that cannot continue a line: an escaped backslash, or a comment."""
@@ -20,9 +20,9 @@ def read_settings(path: Path | None, option: str = "--config") -> dict[str, str]
     try:
         text = path.read_text("utf-8")
     except OSError as error:
-        raise Usage(f"{where}: {error.strerror}") from None
+        raise InvalidInput(f"{where}: {error.strerror}") from None
     except UnicodeDecodeError:
-        raise Usage(f"{where}: not a text file") from None
+        raise InvalidInput(f"{where}: not a text file") from None
     return read_toml(where, text) if path.suffix == ".toml" else read_properties(where, text)
 
 
@@ -39,7 +39,7 @@ def read_properties(where: str, text: str) -> dict[str, str]:
             continue
         cut = min((at for at in (entry.find("="), entry.find(":")) if at > 0), default=0)
         if not cut:
-            raise Usage(f"{where}, line {number}: expected NAME=VALUE")  # the line may have a password
+            raise InvalidInput(f"{where}, line {number}: expected NAME=VALUE")  # the line may have a password
         value = _ESCAPE.sub(_unescape, entry[cut + 1 :].strip())
         # Java writes some characters as two escapes
         settings[entry[:cut].strip()] = value.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")
@@ -58,7 +58,7 @@ def read_toml(where: str, text: str) -> dict[str, str]:
     try:
         tables = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise Usage(f"{where}: {error}") from None
+        raise InvalidInput(f"{where}: {error}") from None
     settings: dict[str, str] = {}
 
     def flatten(prefix: str, value: object) -> None:

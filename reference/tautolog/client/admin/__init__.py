@@ -1,0 +1,1 @@
+"""Reads and changes what a cluster stores about topics, groups, users, permissions, quotas and features."""

@@ -1,0 +1,355 @@
+"""Opens clients and connections for a Kafka cluster, and turns their errors into one sentence.
+
+The clients are those of kafka-python, which is imported only when one is opened, because the import is slow. For the requests that
+its public interface lacks, `link.py` has connections of its own.
+"""
+
+from __future__ import annotations
+
+import re
+import select
+import socket
+import ssl
+import struct
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from tautolog.client import configs as client_config
+from tautolog.client import library as client_library
+from tautolog.client import tunnel
+from tautolog.client.connection import Connection
+from tautolog.client.errors import LOG_WARNING, Failed, InvalidInput, Warn
+from tautolog.core.errors import ErrorCode, ProtocolError
+from tautolog.core.security.scram import LoginError
+from tautolog.extras import how_to_install
+from tautolog.net.security import tls
+from tautolog.net.security.settings import SettingsError
+
+if TYPE_CHECKING:
+    from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
+
+CONNECT_SECONDS: Final = 3.0
+"""The timeout for a connection to one bootstrap address."""
+NEXT_SECONDS: Final = 0.5
+"""When an address has not answered after this time, the next one is asked too."""
+ANSWER_SECONDS: Final = 5.0
+"""The timeout for the first answer, when all addresses are asked."""
+API_VERSIONS: Final = struct.pack(">ihhih", 10, 18, 0, 1, -1)
+"""An ApiVersions request, version 0. A broker answers it without authentication."""
+TIMEOUT_SECONDS: Final = 10.0
+"""The time for retries after a temporary error, such as a missing coordinator."""
+LIMIT_HINT: Final = "it may also have reached a limit of connections"
+_CLOSED: Final = (ssl.SSLEOFError, ConnectionResetError, BrokenPipeError, ProtocolError)
+"""The peer has closed the connection. The error depends on whether our request arrived before that."""
+BROKEN: Final = (OSError, ProtocolError, LoginError, SettingsError)
+"""The errors of a `Connection`."""
+_OF_CONNECTIONS: Final = ("client.id", "request.timeout.ms", "proxy.url", "socks5.proxy")
+"""The client configs, other than those for security, that a `Connection` uses."""
+Result = TypeVar("Result")
+
+
+class Cluster:
+    """The addresses and the client configs of a cluster. `str` gives its name for messages.
+
+    `properties` override the configs `from_file`. `warn` gets the warnings of all code that uses this cluster.
+    """
+
+    def __init__(
+        self,
+        bootstrap: str,
+        properties: dict[str, str],
+        from_file: dict[str, str] | None = None,
+        warn: Warn = LOG_WARNING,
+    ) -> None:
+        self.warn = warn
+        self.addresses = [_address(part) for part in bootstrap.split(",") if part.strip()]
+        if not self.addresses:
+            raise InvalidInput("--bootstrap is empty: give HOST:PORT")
+        self.name = ",".join(f"{host}:{port}" for host, port in self.addresses)
+        self.security, self.properties = client_config.split((from_file or {}) | properties)
+        self._optional = [name for name in self.properties if name not in properties]
+        self._checked = False
+        """Whether each config has been used by a client, or has been named as one without effect."""
+
+    def __str__(self) -> str:
+        return self.name
+
+    def ignore(self, *names: str) -> None:
+        """Leave out client configs that would make this command wrong, and say so. A file of an application may have them."""
+        for name in list(self.properties):
+            if name.replace("_", ".") in names:
+                del self.properties[name]
+                self.warn(f"{name} is ignored, because this command chooses it")
+
+    @contextmanager
+    def admin(self, **config: Any) -> Iterator[KafkaAdminClient]:
+        """Open an admin client and close it at the end."""
+        client_library.require()
+        from kafka import KafkaAdminClient
+
+        client = self._connect(KafkaAdminClient, config)
+        try:
+            with self.failures():
+                yield client
+        finally:
+            client.close()
+
+    @contextmanager
+    def producer(self, **config: Any) -> Iterator[KafkaProducer]:
+        """Open a producer. Closing it waits for open sends, unless the command failed."""
+        client_library.require()
+        from kafka import KafkaProducer
+        from kafka.errors import KafkaTimeoutError
+
+        client = self._connect(KafkaProducer, config)
+        try:
+            with self.failures():
+                yield client
+                client.flush(timeout=TIMEOUT_SECONDS)
+        finally:
+            with suppress(KafkaTimeoutError):  # the command has failed, and its open sends are given up
+                client.close(timeout=1)
+
+    @contextmanager
+    def consumer(self, **config: Any) -> Iterator[KafkaConsumer]:
+        """Open a consumer without automatic commits. At the end it leaves its group."""
+        client_library.require()
+        from kafka import KafkaConsumer
+
+        client = self._connect(KafkaConsumer, {"enable_auto_commit": False, **config})
+        try:
+            with self.failures():
+                yield client
+        finally:
+            client.close(autocommit=False, timeout_ms=2000)
+
+    @contextmanager
+    def failures(self) -> Iterator[None]:
+        """Turn exceptions of the client library into one message."""
+        from kafka.errors import BrokerResponseError, KafkaError, KafkaTimeoutError, UnsupportedCodecError
+
+        try:
+            yield
+        except BrokerResponseError as error:
+            code, text = error.errno, str(error.args[0]) if error.args else ""
+            raise Failed(self.refusal("the request", code, text)) from None
+        except KafkaTimeoutError as error:
+            raise Failed(f"{self} did not answer in time: {error.args[0] if error.args else error}") from None
+        except UnsupportedCodecError as error:
+            raise Failed(f"{error.args[0] if error.args else error}: {how_to_install('codecs')}") from None
+        except KafkaError as error:
+            raise Failed(f"{self} cannot be used: {error}") from None
+
+    def first_connection(self, answer_ms: int) -> tuple[tuple[str, int], Connection]:
+        """Return a bootstrap address that answers, and a connection to it."""
+        if not self._checked:
+            self._checked = True
+            others = [name for name in self.properties if name.replace("_", ".") not in _OF_CONNECTIONS]
+            for name in (name for name in others if name not in self._optional):
+                if not _is_client_config(name):
+                    raise InvalidInput(f"-X {name}: the client has no config with this name")
+                self.warn(f"-X: this command does not use {name}")
+            client_config.unused([name for name in others if name in self._optional], self.warn)
+        address = self._first_to_answer()
+        try:
+            return address, self.connection(address, answer_ms)
+        except BROKEN:
+            raise self._silent() from None
+
+    def connection(self, address: tuple[str, int], answer_ms: int) -> Connection:
+        """Connect to a broker and log in. `answer_ms` is the default of `request.timeout.ms`. Raises one of `BROKEN`."""
+        timeout = self.config("request.timeout.ms") or str(answer_ms)
+        if not timeout.isdecimal() or not 0 < int(timeout) < 2**31:
+            raise InvalidInput(f"-X request.timeout.ms: {timeout!r} is not a number from 1 to {2**31 - 1}")
+        connected = self._socket(*address, int(timeout) / 1000)
+        return Connection(connected, address[0], self.security, self.config("client.id") or "tautolog")
+
+    def config(self, name: str) -> str | None:
+        """Return the value of a client config. kafka-python's spelling of the name counts, too."""
+        return self.properties.get(name) or self.properties.get(name.replace(".", "_"))
+
+    @property
+    def _proxy(self) -> str | None:
+        return self.config("proxy.url") or self.config("socks5.proxy")
+
+    def _socket(self, host: str, port: int, seconds: float) -> socket.socket:
+        if self._proxy is None:
+            return socket.create_connection((host, port), seconds)
+        return tunnel.connect(self._proxy, host, port, seconds)
+
+    def check(self, what: str, *results: Any) -> None:
+        """Fail if one of these parts of an answer has an error."""
+        for result in results:
+            if result.error_code:
+                raise Failed(self.refusal(what, result.error_code, result.error_message))
+
+    def refusal(self, what: str, code: int, message: str | None) -> str:
+        """Return the message for an error code. `what` is the subject, such as "topic orders"."""
+        if code in _PLAIN:
+            return f"{what} {_PLAIN[code]} on {self}"
+        try:
+            name = ErrorCode(code).name
+        except ValueError:  # an error code of a newer Kafka
+            name = f"error {code}"
+        because = f": {message.rstrip('.')}" if message else ""
+        return f"{self} refused {what}{because} ({name})"
+
+    def _connect(self, client: Callable[..., Any], config: dict[str, Any]) -> Any:
+        from kafka.errors import KafkaConfigurationError, KafkaError
+
+        if not self._checked:
+            client_config.unused([name for name in self._optional if not _is_client_config(name)], self.warn)
+        self._checked = True
+        options = {
+            "bootstrap_servers": [f"{host}:{port}" for host, port in self.addresses],
+            "client_id": "tautolog",
+            "bootstrap_timeout_ms": int(1000 * ANSWER_SECONDS),
+            **config,
+            **self._client_config(client),
+        }
+        if self._proxy is None:
+            options["bootstrap_servers"] = "{}:{}".format(*self._first_to_answer())
+        try:
+            return client(**options)
+        except (KafkaConfigurationError, AssertionError, ValueError) as error:
+            raise InvalidInput(f"the client refuses its configuration: {error}") from None
+        except (KafkaError, OSError):
+            raise self._silent() from None
+
+    def _client_config(self, client: Any) -> dict[str, Any]:
+        """Return the configs with the names and types of the client library."""
+        known = client.DEFAULT_CONFIG
+        found = {} if self.security is None else client_config.for_kafka_python(self.security)
+        for name, value in self.properties.items():
+            key = name.replace(".", "_")
+            if key not in known:
+                if name in self._optional:
+                    continue
+                raise InvalidInput(f"-X {name}: the client has no config with this name")
+            kind = type(known[key])
+            try:
+                found[key] = value.lower() == "true" if kind is bool else kind(value) if kind in {int, float} else value
+            except ValueError:
+                raise InvalidInput(f"-X {name}: {value!r} is not a number") from None
+        return found
+
+    def _first_to_answer(self) -> tuple[str, int]:
+        """Return the first address that answers. The client library waits for a random one, which may hang.
+
+        Fails at once, with the reason, if no address accepts a connection. It logs in, because the library does not say why that fails.
+        """
+        reason = refusal = ""
+        with ExitStack() as stack:
+            asked: dict[socket.socket, tuple[str, int]] = {}
+            for host, port in self.addresses:
+                try:
+                    connection = stack.enter_context(self._socket(host, port, CONNECT_SECONDS))
+                    if self.security is not None:
+                        connection.settimeout(ANSWER_SECONDS)
+                        Connection(connection, host, self.security, "tautolog").close()
+                        return host, port
+                    connection.sendall(API_VERSIONS)
+                except _CLOSED:
+                    check = "check security.protocol and the certificate of this client"
+                    refusal = f"{host}:{port} closes the connection; {check}; {LIMIT_HINT}"
+                    continue
+                except (ssl.SSLError, LoginError, SettingsError) as error:
+                    refusal = f"cannot connect to {host}:{port}: {tls.explain(error) if isinstance(error, ssl.SSLError) else error}"
+                    continue
+                except OSError as error:
+                    reason = "no answer in time" if isinstance(error, TimeoutError) else error.strerror or str(error)
+                    continue
+                asked[connection] = host, port
+                answered, _, _ = select.select(asked, [], [], NEXT_SECONDS)
+                if answered:
+                    return asked[answered[0]]
+            if not asked:
+                raise Failed(refusal or f"no broker can be reached at {self}: {reason.lower()}")
+            answered, _, _ = select.select(asked, [], [], ANSWER_SECONDS)
+            if answered:
+                return asked[answered[0]]
+        raise self._silent()
+
+    def _silent(self) -> Failed:
+        hint = "if it needs TLS or a login, use --command-config"
+        if self.security is not None:
+            hint = "check security.protocol"
+        return Failed(f"{self} accepts connections but does not answer as a Kafka broker; {hint}; {LIMIT_HINT}")
+
+
+_PLAIN: Final[dict[int, str]] = {
+    ErrorCode.TOPIC_ALREADY_EXISTS: "already exists",
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "does not exist",
+    ErrorCode.GROUP_ID_NOT_FOUND: "does not exist",
+    ErrorCode.NON_EMPTY_GROUP: "still has members",
+}
+"""The messages for some error codes."""
+_TEMPORARY: Final = frozenset(
+    {
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.LEADER_NOT_AVAILABLE,
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.REPLICA_NOT_AVAILABLE,
+        ErrorCode.REQUEST_TIMED_OUT,
+        ErrorCode.KAFKA_STORAGE_ERROR,
+        ErrorCode.FENCED_LEADER_EPOCH,
+        ErrorCode.UNKNOWN_LEADER_EPOCH,
+        ErrorCode.OFFSET_NOT_AVAILABLE,
+        ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+        ErrorCode.COORDINATOR_NOT_AVAILABLE,
+        ErrorCode.NOT_COORDINATOR,
+        ErrorCode.UNSTABLE_OFFSET_COMMIT,
+    }
+)
+_RESULT = re.compile(r"\[Error (-?\d+)\] \w+(?:: (.*))?", re.DOTALL)
+
+
+def error_in(result: str | None) -> tuple[int, str] | None:
+    """Return the code and the message of a result of the admin client, or None for success.
+
+    >>> error_in("OK")
+    >>> error_in("[Error 40] InvalidConfigurationError: Unknown topic config name: x")
+    (40, 'Unknown topic config name: x')
+    """
+    if result is None or result == "OK":
+        return None
+    found = _RESULT.fullmatch(result)
+    return (int(found[1]), found[2] or "") if found else (int(ErrorCode.UNKNOWN_SERVER_ERROR), result)
+
+
+def is_temporary(code: int) -> bool:
+    """Whether the same request may succeed after a new look at the leaders and the coordinators."""
+    return code in _TEMPORARY
+
+
+def with_retries(call: Callable[[], Result]) -> Result:
+    """Repeat a call while the cluster gives a temporary error. The admin client does not retry these itself."""
+    from kafka.errors import KafkaError, KafkaTimeoutError
+
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while True:
+        try:
+            return call()
+        except KafkaError as error:
+            if not error.retriable or isinstance(error, KafkaTimeoutError) or time.monotonic() > deadline:
+                raise
+        time.sleep(0.1)
+
+
+def _address(text: str) -> tuple[str, int]:
+    host, colon, port = text.strip().rpartition(":")
+    if not colon:
+        host, port = text.strip(), "9092"
+    if not host or not port.isdecimal() or not 0 < int(port) < 65536:
+        raise InvalidInput(f"--bootstrap: {text.strip()!r}: write HOST:PORT")
+    return host.strip("[]"), int(port)
+
+
+def _is_client_config(name: str) -> bool:
+    client_library.require()
+    from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
+
+    return any(name.replace(".", "_") in one.DEFAULT_CONFIG for one in (KafkaAdminClient, KafkaConsumer, KafkaProducer))
