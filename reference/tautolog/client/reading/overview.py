@@ -22,6 +22,7 @@ from tautolog.client.link import Link, connect
 from tautolog.client.reading import groups, partitions
 from tautolog.client.reading.partitions import EARLIEST, LATEST, NOBODY, View
 from tautolog.core.topic_partition import TopicPartition
+from tautolog.text import count
 
 Row = dict[str, Any]
 Key = TypeVar("Key", bound=Hashable)
