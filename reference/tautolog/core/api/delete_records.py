@@ -73,7 +73,7 @@ def _answer(
 ) -> DeleteRecordsResponse | None:
     body = request.body
     assert isinstance(body, DeleteRecordsRequest)
-    waiting = [topic_partition for topic_partition in deleted if not _deleted(*topic_partition)]
+    waiting = [one for one in deleted if not _deleted(*one)]
     if not waiting:
         return response
     parts = [result for _, _, result in waiting]
@@ -85,8 +85,8 @@ def _answer(
             pending.done(result)
         return done
 
-    for topic_partition in waiting:
-        topic_partition[0].deletions.append(partial(look, *topic_partition))
+    for partition, offset, result in waiting:
+        partition.deletions.append(partial(look, partition, offset, result))
     return None
 
 

@@ -27,7 +27,6 @@ from tautolog.core.records.batch import (
     HEADER_SIZE,
     LOG_APPEND_TIME,
     OVERHEAD,
-    TRANSACTIONAL,
     Batch,
     check,
     parse,
@@ -82,11 +81,6 @@ Checked: TypeAlias = InvalidBatch | tuple[Batch, bytearray | None]
 _INVALID: Final = InvalidBatch(ErrorCode.INVALID_RECORD)
 _NO_BATCH: Final = InvalidBatch(ErrorCode.INVALID_RECORD, before_log=True)
 _CORRUPT: Final = InvalidBatch(ErrorCode.CORRUPT_MESSAGE, before_log=True)
-
-
-def marked_transactional(records: Buffer | None) -> bool:
-    """Whether the header of the first batch has the transactional bit. Nothing else is checked."""
-    return records is not None and len(records) >= _UP_TO_ATTRIBUTES and records[22] & TRANSACTIONAL != 0
 
 
 def marked_zstd(records: Buffer | None) -> bool:

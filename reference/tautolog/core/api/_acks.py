@@ -1,0 +1,62 @@
+"""Holds the answer to a Produce request back until its records are as safe as `acks` demands."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final, TypeAlias
+
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.produce import PartitionProduceResponse, ProduceRequest, ProduceResponse
+from tautolog.core.node import Token
+from tautolog.core.partition.partition import Partition
+from tautolog.core.services import Services
+
+ALL: Final = -1
+"""The value of `acks=all`."""
+
+Awaited: TypeAlias = tuple[Partition, int, PartitionProduceResponse]
+"""A batch that is appended but not yet safe: its partition, the offset after it, and its part of the answer."""
+
+
+class DelayedAnswer:
+    """Sends `response` when all `awaited` batches are committed, or with `acks=1` are synced as `flush.messages` demands.
+
+    After the timeout of the request it is sent anyway, with an error for the batches that are missing. These stay in the log and may
+    still be committed, so such an error does not tell the client that its records are lost.
+    """
+
+    __slots__ = ("_all_replicas", "_broker", "_missing", "_response", "_timer", "_token")
+
+    def __init__(
+        self, broker: Services, token: Token, body: ProduceRequest, response: ProduceResponse, awaited: list[Awaited]
+    ) -> None:
+        self._broker = broker
+        self._token = token
+        self._response = response
+        self._all_replicas = body.acks == ALL
+        self._missing = dict(enumerate(awaited))
+        self._timer = broker.after(max(body.timeout_ms, 0), self._time_out)
+        for number, (partition, end_offset, answer) in enumerate(awaited):
+            when = partition.when_committed if self._all_replicas else partition.when_flushed
+            when(end_offset, partial(self._ended, number, partition, answer))
+
+    def _ended(self, number: int, partition: Partition, answer: PartitionProduceResponse, error: ErrorCode) -> None:
+        if not error and self._all_replicas and not partition.has_quorum():
+            error = ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
+        if error:
+            refuse(answer, error)
+        if self._missing.pop(number, None) and not self._missing:  # after the timeout, none is missing
+            self._timer.cancel()
+            self._broker.reply(self._token, self._response)
+
+    def _time_out(self) -> None:
+        for _, _, answer in self._missing.values():
+            refuse(answer, ErrorCode.REQUEST_TIMED_OUT)
+        self._missing.clear()
+        self._broker.reply(self._token, self._response)
+
+
+def refuse(answer: PartitionProduceResponse, error: ErrorCode) -> None:
+    """Turn the answer for an appended batch into an error."""
+    answer.error_code = error
+    answer.base_offset = answer.log_start_offset = -1
