@@ -17,12 +17,9 @@ import click
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options
+from tautolog.client.admin import acls
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
-from tautolog.client.link import ask_any
-from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
-from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
-from tautolog.core.messages.describe_acls import DescribeAclsRequest
 from tautolog.core.metadata.acls import (
     ANY,
     CLUSTER_NAME,
@@ -36,7 +33,6 @@ from tautolog.core.metadata.acls import (
     ResourceType,
 )
 
-DESCRIBE_ACLS, CREATE_ACLS, DELETE_ACLS = (29, 1, 3), (30, 1, 3), (31, 1, 3)
 _OPERATIONS: Final = {one.title: one for one in Operation}
 _OF_RESOURCE: Final[dict[int, str]] = {
     ResourceType.TOPIC: "All Read Write Create Delete Alter Describe DescribeConfigs AlterConfigs",
@@ -132,10 +128,9 @@ def add(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
     tautolog acl add billing --operation read --topic orders --group billing
     """  # noqa: D301  # click needs this character
     _check_new(selection)
-    acls = [Acl._make(one) for one in selection.filters(WILDCARD, Permission.ALLOW)]
-    answer = ask_any(cluster, CREATE_ACLS, CreateAclsRequest([AclCreation(*one) for one in acls]))
-    cluster.check("the ACLs", *answer.results)
-    _show(acls, as_json=as_json)
+    new = [Acl._make(one) for one in selection.filters(WILDCARD, Permission.ALLOW)]
+    acls.create(cluster, new)
+    _show(new, as_json=as_json)
 
 
 def _check_new(selection: Selection) -> None:
@@ -165,11 +160,8 @@ def list_(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
 
     For a resource, the list also has the prefixes and wildcards that apply to it.
     """
-    answer = ask_any(cluster, DESCRIBE_ACLS, DescribeAclsRequest(ANY, None, ANY, None, None, ANY, ANY))
-    cluster.check("the list of ACLs", answer)
     filters = [one if selection.prefix else one._replace(pattern_type=MATCH) for one in selection.filters(None, ANY)]
-    acls = [_read(resource, entry) for resource in answer.resources for entry in resource.acls]
-    _show((one for one in acls if any(wanted.matches(one) for wanted in filters)), as_json=as_json)
+    _show(acls.matching(cluster, filters), as_json=as_json)
 
 
 @acl.command()
@@ -179,20 +171,13 @@ def delete(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
 
     Without a resource, an operation or a host, the ACLs for all of them match. ACLs that deny match only with --deny.
     """
-    filters = [DeleteAclsFilter(*one) for one in selection.filters(None, Permission.ALLOW)]
-    results = ask_any(cluster, DELETE_ACLS, DeleteAclsRequest(filters)).filter_results
-    deleted = [one for result in results for one in result.matching_acls]
-    cluster.check("the deletion of ACLs", *results, *deleted)
+    deleted = acls.delete(cluster, selection.filters(None, Permission.ALLOW))
     if not deleted:
         raise Failed(f"no ACL on {cluster} matches; see tautolog acl list")
-    _show((_read(one, one) for one in deleted), as_json=as_json)
+    _show(deleted, as_json=as_json)
 
 
-def _read(resource: Any, entry: Any) -> Acl:
-    return Acl._make(getattr(resource if number < 3 else entry, name) for number, name in enumerate(Acl._fields))
-
-
-def _show(acls: Iterable[Acl], *, as_json: bool) -> None:
+def _show(found: Iterable[Acl], *, as_json: bool) -> None:
     columns = "principal", "permission", "operation", "resource", "pattern", "name", "host"
     rows = sorted(
         (
@@ -204,7 +189,7 @@ def _show(acls: Iterable[Acl], *, as_json: bool) -> None:
             one.resource_name,
             one.host,
         )
-        for one in set(acls)
+        for one in set(found)
     )
     if as_json:
         printing.show_json([dict(zip(columns, row, strict=True)) for row in rows])

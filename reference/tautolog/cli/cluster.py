@@ -6,7 +6,7 @@ On a terminal the tables are updated until Ctrl-C. A pipe gets the rows once.
 from __future__ import annotations
 
 import sys
-import threading
+import time
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
@@ -51,11 +51,10 @@ def cluster(*, cluster: Cluster, partitions: bool, as_json: bool) -> None:
 def _follow(link: Link, view: View) -> None:
     from rich.live import Live
 
-    pause = threading.Event()
     try:
         with Live(drawn(view), console=printing.console(), auto_refresh=False) as live:
             while True:
-                pause.wait(REFRESH_SECONDS)
+                time.sleep(REFRESH_SECONDS)
                 try:
                     live.update(drawn(look(link)), refresh=True)
                 except Unanswered as error:

@@ -16,10 +16,10 @@ import threading
 import click
 
 from tautolog.cli import logs, printing
+from tautolog.cli.addresses import parse_address
 from tautolog.cli.errors import Usage
 from tautolog.cli.observing import FORMATS
 from tautolog.cli.remote import cluster_options
-from tautolog.cli.serve import parse_address
 from tautolog.cli.top import metrics_option
 from tautolog.client.cluster import Cluster
 
@@ -72,4 +72,5 @@ def console(
                 sys.stdin.read()
             else:
                 printing.line(f"tautolog: console at {access.link(server.url)}")
-                threading.Event().wait()
+                while True:
+                    signal.pause()

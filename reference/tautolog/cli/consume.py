@@ -7,21 +7,18 @@ import signal
 import sys
 from collections.abc import Callable
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
 import click
 
-from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options
 from tautolog.client import positions, records
-from tautolog.client.cluster import Cluster, with_retries
+from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
 from tautolog.client.link import CHANGE_MS, connect
-from tautolog.client.reading.fetching import POLL_MS, Fetcher, Gaps
-
-if TYPE_CHECKING:
-    from kafka import KafkaAdminClient, KafkaConsumer, TopicPartition
+from tautolog.client.reading.fetching import Fetcher, Gaps
+from tautolog.client.reading.member import Member, committed_offsets
 
 
 @click.command()
@@ -72,21 +69,22 @@ def consume(
     before = signal.signal(signal.SIGTERM, _end)
     try:
         with cluster.admin() as admin:
-            from kafka import TopicPartition
-
-            indexes = positions.partitions_of(admin, cluster, topic, wanted)
-            partitions = [TopicPartition(topic, index) for index in indexes]
+            partitions = positions.partitions_of(admin, cluster, topic, wanted)
             starts, ends = positions.bounds(admin, partitions, committed=committed)
             begins = positions.resolve(admin, position, starts, ends)
             if group is not None and wanted:
-                begins.update(_committed(admin, group, partitions))
+                begins.update(committed_offsets(admin, group, partitions))
         with ExitStack() as stack:
             link = stack.enter_context(connect(cluster, CHANGE_MS))
             last = None if follow else positions.by_index(ends)
             gaps = Gaps(cluster.warn)
             unreadable = gaps.report if group is None else _stop  # a commit would hide the batch from the group
             fetcher = Fetcher(link, topic, last, committed=committed, unreadable=unreadable)
-            member = None if group is None else _Member(stack.enter_context(cluster.consumer(group_id=group)), topic)
+            member = (
+                None
+                if group is None
+                else Member(stack.enter_context(cluster.consumer(group_id=group)), topic, cluster.warn)
+            )
             if member is None or wanted:
                 fetcher.positions = positions.by_index(begins)
             else:
@@ -108,11 +106,6 @@ def _end(_number: int, _frame: Any) -> None:
 
 def _stop(reason: str) -> NoReturn:
     raise Failed(f"{reason}; to continue after it, use tautolog group reset")
-
-
-def _committed(admin: KafkaAdminClient, group: str, partitions: list[TopicPartition]) -> dict[TopicPartition, int]:
-    found = with_retries(lambda: admin.list_group_offsets({group: partitions}))[group]
-    return {partition: entry.offset for partition, entry in found.items() if entry.offset >= 0}
 
 
 class _Writer:
@@ -140,7 +133,7 @@ class _Writer:
         self._out.flush()
 
 
-def _print(fetcher: Fetcher, member: _Member | None, out: _Writer, *, follow: bool) -> None:
+def _print(fetcher: Fetcher, member: Member | None, out: _Writer, *, follow: bool) -> None:
     """Print until the end or the limit. A member commits each position, because control records are not printed."""
     while not out.full:
         settled = member is None or member.settle(fetcher.positions)
@@ -156,65 +149,7 @@ def _print(fetcher: Fetcher, member: _Member | None, out: _Writer, *, follow: bo
             return
 
 
-def _finish(fetcher: Fetcher, member: _Member | None, out: _Writer) -> None:
+def _finish(fetcher: Fetcher, member: Member | None, out: _Writer) -> None:
     out.flush()
     if member is not None:
         member.commit(fetcher.positions)
-
-
-class _Member:
-    """Takes part in a group. The client gets partitions and commits offsets, but it reads no records: its partitions are paused."""
-
-    def __init__(self, consumer: KafkaConsumer, topic: str) -> None:
-        self._consumer = consumer
-        self._topic = topic
-        self._begins: dict[int, int] | None = None
-        self._committed: dict[int, int] = {}
-        self._assigned: list[TopicPartition] | None = None
-        """The last assignment, or None during a rebalance."""
-        self._taken: list[TopicPartition] | None = None
-
-    def join(self, begins: dict[int, int]) -> None:
-        """Join the group. A partition without a committed offset begins at `begins`."""
-        from kafka import ConsumerRebalanceListener
-
-        def revoked(_listener: object, _places: Any) -> None:
-            self._assigned = None
-
-        def assigned(_listener: object, partitions: Any) -> None:
-            self._consumer.pause(*partitions)
-            self._assigned = sorted(self._consumer.assignment())
-
-        # the client calls these on its own thread, where nothing may block
-        methods = {"on_partitions_revoked": revoked, "on_partitions_assigned": assigned}
-        self._begins = begins
-        self._consumer.partitions_for_topic(self._topic)  # without it, the client may assign nothing in its first round
-        self._consumer.subscribe([self._topic], listener=type("Listener", (ConsumerRebalanceListener,), methods)())
-
-    def settle(self, offsets: dict[int, int]) -> bool:
-        """Take part in a rebalance, and put its result into `offsets`. Return whether the member knows its partitions."""
-        if self._begins is None:
-            return True
-        self._consumer.poll(timeout_ms=POLL_MS if self._assigned is None else 1)
-        assigned = self._assigned
-        if assigned is not self._taken:
-            self._taken, self._committed = assigned, {}
-            offsets.clear()
-            for partition in assigned or ():
-                offset = self._consumer.committed(partition)
-                offsets[partition.partition] = self._begins.get(partition.partition, 0) if offset is None else offset
-        return assigned is not None
-
-    def commit(self, offsets: dict[int, int]) -> None:
-        """Commit the offsets that have changed."""
-        from kafka import OffsetAndMetadata, TopicPartition
-        from kafka.errors import CommitFailedError, RebalanceInProgressError
-
-        changed = offsets.items() - self._committed.items()
-        entries = {TopicPartition(self._topic, index): OffsetAndMetadata(offset, "", -1) for index, offset in changed}
-        self._committed = dict(offsets)
-        try:
-            if entries:
-                self._consumer.commit(entries)
-        except (CommitFailedError, RebalanceInProgressError):
-            printing.problem("the group assigned the partitions to another member: some records may be printed again")

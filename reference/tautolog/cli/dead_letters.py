@@ -8,24 +8,21 @@ times. The dead letter stays in its topic.
 from __future__ import annotations
 
 import json
-import threading
 import time
 from collections.abc import Callable, Iterator
-from fnmatch import fnmatchcase
 from typing import Any, Final
 
 import click
-from attrs import field, frozen
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options
-from tautolog.client import positions
 from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import DeadLetter
 from tautolog.client.errors import Failed
 from tautolog.client.link import CHANGE_MS, connect
-from tautolog.client.reading.fetching import Fetcher, Gaps
+from tautolog.client.reading.dead_letters import Selection
+from tautolog.client.reading.fetching import Gaps
 from tautolog.client.redriving import Redrive, Refused, Sources, send_back
 
 COLUMNS: Final = ("partition", "offset", "source", "group", "attempts", "key", "reason")
@@ -41,7 +38,7 @@ def selection(command: Callable[..., Any]) -> Callable[..., Any]:
             if not equals:
                 raise Usage(f"--filter {text!r} is not FIELD=PATTERN")
             wanted[name] = pattern
-        selected = Selection(offset, partition, wanted)
+        selected = Selection(offset, partition, wanted, Gaps(printing.problem))
         command(*args, selected=selected, **kwargs)
         selected.gaps.fail_if_any()
 
@@ -62,54 +59,6 @@ def selection(command: Callable[..., Any]) -> Callable[..., Any]:
     ):
         wrapped = option(wrapped)
     return wrapped
-
-
-@frozen
-class Selection:
-    """The selected dead letters of a topic. `filters` has a pattern for each field."""
-
-    offset: int | None
-    partition: int | None
-    filters: dict[str, str]
-    gaps: Gaps = field(factory=lambda: Gaps(printing.problem))
-
-    def read(self, cluster: Cluster, topic: str) -> Iterator[DeadLetter]:
-        """Return the selected dead letters up to the current end of the topic."""
-        with cluster.admin() as admin:
-            from kafka import TopicPartition
-
-            wanted = () if self.partition is None else (self.partition,)
-            partitions = [
-                TopicPartition(topic, number) for number in positions.partitions_of(admin, cluster, topic, wanted)
-            ]
-            starts, ends = positions.bounds(admin, partitions, committed=True)
-        if self.offset is not None:
-            partitions = [partition for partition in partitions if starts[partition] <= self.offset < ends[partition]]
-            if not partitions:
-                raise Failed(f"topic {topic} on {cluster} has no offset {self.offset}")
-            if len(partitions) > 1:
-                raise Usage(
-                    f"{len(partitions)} partitions of {topic} have an offset {self.offset}: give --partition, too"
-                )
-            starts, ends = {partitions[0]: self.offset}, {partitions[0]: self.offset + 1}
-        return self._between(cluster, topic, positions.by_index(starts), positions.by_index(ends))
-
-    def _between(
-        self, cluster: Cluster, topic: str, starts: dict[int, int], ends: dict[int, int]
-    ) -> Iterator[DeadLetter]:
-        foreign = 0
-        with connect(cluster, CHANGE_MS) as link:
-            fetcher = Fetcher(link, topic, ends, committed=True, unreadable=self.gaps.report)
-            for record in fetcher.read(starts):
-                letter = DeadLetter.of(record)
-                if letter is None:
-                    foreign += 1
-                elif all(fnmatchcase(letter.field(name), pattern) for name, pattern in self.filters.items()):
-                    yield letter
-        if foreign:
-            printing.problem(
-                f"left out {printing.count(foreign, 'record')} of {topic} without the headers of a dead letter"
-            )
 
 
 @click.group("dead-letters")
@@ -219,8 +168,8 @@ def _checked(letters: Iterator[DeadLetter], sources: Sources, refused: list[str]
 
 def _at_rate(letters: Iterator[Redrive], rate: float | None) -> Iterator[Redrive]:
     """Yield at most `rate` dead letters per second."""
-    begin, pause = time.monotonic(), threading.Event()
+    begin = time.monotonic()
     for number, letter in enumerate(letters):
         if rate:
-            pause.wait(max(0.0, begin + number / rate - time.monotonic()))
+            time.sleep(max(0.0, begin + number / rate - time.monotonic()))
         yield letter

@@ -51,9 +51,9 @@ def run(command: click.Command) -> NoReturn:
         printing.lines(error.format_message(), err=True)
         sys.exit(USAGE)
     except click.UsageError as error:
-        command = error.ctx.command_path if error.ctx else "tautolog"
+        path = error.ctx.command_path if error.ctx else "tautolog"
         message = error.format_message().replace("\n\t", " ")  # click lists choices in lines
-        printing.problem(f"{message.rstrip('.')} (see {command} --help)")
+        printing.problem(f"{message.rstrip('.')} (see {path} --help)")
         sys.exit(USAGE)
     except click.ClickException as error:
         printing.problem(error.format_message())

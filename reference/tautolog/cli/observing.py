@@ -18,11 +18,12 @@ from typing import Any, Final
 import attrs
 import click
 
+from tautolog.cli.addresses import parse_address
 from tautolog.cli.errors import Usage
+from tautolog.net.addresses import Address
 
 FORMATS: Final = ("plain", "json")
 LAST_PORT: Final = 65_535
-Address = tuple[str, int]
 
 
 def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -133,8 +134,6 @@ class Observing:
     @property
     def metrics_address(self) -> Address | None:
         """The address for the metrics of a single broker."""
-        from tautolog.cli.serve import parse_address
-
         return parse_address("--metrics", self._metrics_of_brokers[0]) if self._metrics_of_brokers else None
 
     def start_log(self, node_id: int | None = None) -> None:
@@ -183,7 +182,6 @@ def _writable(name: str) -> str:
 
 def _free(option: str, first: str, count: int) -> list[str]:
     """Return addresses with consecutive ports, or with any free ports for port 0. Fail if one is in use."""
-    from tautolog.cli.serve import parse_address
     from tautolog.net.directory import Refused
     from tautolog.net.run import listen
 

@@ -10,15 +10,10 @@ import click
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options, pairs
+from tautolog.client.admin import quotas as client_quotas
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
-from tautolog.client.link import ask_any
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_client_quotas as alter
-from tautolog.core.messages.describe_client_quotas import DescribeClientQuotasRequest
 
-DESCRIBE_QUOTAS, ALTER_QUOTAS = (48, 0, 1), (49, 0, 1)
-DEFAULT: Final = "*"
 KINDS: Final = ("user", "client-id", "ip")
 
 
@@ -46,7 +41,7 @@ def set_(quotas: tuple[str, ...], *, cluster: Cluster, **options: str | None) ->
         changes = [(name, float(value), False) for name, value in pairs(quotas, "quota").items()]
     except ValueError:
         raise Usage(f"{' '.join(quotas)}: the value of a quota must be a number") from None
-    _alter(cluster, _entity(options), changes)
+    client_quotas.change(cluster, _entity(options), changes)
     printing.line(f"set {printing.count(len(changes), 'quota')}")
 
 
@@ -56,11 +51,11 @@ def set_(quotas: tuple[str, ...], *, cluster: Cluster, **options: str | None) ->
 def delete(names: tuple[str, ...], *, cluster: Cluster, **options: str | None) -> None:
     """Delete quotas. Without a NAME, delete all of this user, client id or address."""
     entity = _entity(options)
-    existing = [name for owner, name, _ in _all(cluster) if owner == entity]
+    existing = [name for owner, name, _ in client_quotas.describe(cluster) if owner == entity]
     if not existing or not set(names) <= set(existing):
         raise Failed(f"{cluster} has no such quota; see tautolog quota list")
     changes = [(name, 0.0, True) for name in existing if name in names or not names]
-    _alter(cluster, entity, changes)
+    client_quotas.change(cluster, entity, changes)
     printing.line(f"deleted {printing.count(len(changes), 'quota')}")
 
 
@@ -72,7 +67,7 @@ def list_(*, cluster: Cluster, as_json: bool) -> None:
     columns = "user", "client_id", "ip", "quota", "value"
     rows = [
         (*map(owner.get, KINDS), name, int(value) if value.is_integer() else value)
-        for owner, name, value in _all(cluster)
+        for owner, name, value in client_quotas.describe(cluster)
     ]
     rows.sort(key=str)
     if as_json:
@@ -86,27 +81,3 @@ def _entity(options: Mapping[str, str | None]) -> dict[str, str]:
     if not entity:
         raise Usage("give --user, --client-id or --ip")
     return entity
-
-
-def _alter(cluster: Cluster, entity: Mapping[str, str], changes: list[tuple[str, float, bool]]) -> None:
-    parts = [
-        alter.AlterClientQuotasRequestEntityData(kind, None if name == DEFAULT else name)
-        for kind, name in entity.items()
-    ]
-    wanted = alter.AlterClientQuotasRequestEntryData(parts, [alter.OpData(*change) for change in changes])
-    answer = ask_any(cluster, ALTER_QUOTAS, alter.AlterClientQuotasRequest([wanted]))
-    for entry in answer.entries:
-        if entry.error_code == ErrorCode.INVALID_REQUEST:  # only the cluster knows its names and ranges
-            raise Usage(cluster.refusal("the quotas", entry.error_code, entry.error_message))
-    cluster.check("the quotas", *answer.entries)
-
-
-def _all(cluster: Cluster) -> list[tuple[dict[str, str], str, float]]:
-    """Return the entity, the name and the value of each quota."""
-    answer = ask_any(cluster, DESCRIBE_QUOTAS, DescribeClientQuotasRequest())
-    cluster.check("the list of quotas", answer)
-    return [
-        ({part.entity_type: part.entity_name or DEFAULT for part in entry.entity}, one.key, one.value)
-        for entry in answer.entries
-        for one in entry.values
-    ]

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 import contextlib
 import sys
-import threading
+import time
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from tautolog.cli import printing
+from tautolog.cli.addresses import parse_address
 from tautolog.cli.remote import cluster_options
-from tautolog.cli.serve import parse_address
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
 
@@ -69,7 +69,7 @@ def top(*, cluster: Cluster, interval: float, metrics: list[tuple[str, int]], as
         if sys.stdout.isatty() and not as_json:
             _follow(reader, summary, interval)
             return
-        threading.Event().wait(interval)
+        time.sleep(interval)
         summary = _ordered(reader.read().summary)
     if as_json:
         printing.show_json(summary)
@@ -90,7 +90,7 @@ def _follow(reader: Reader, summary: Row, interval: float) -> None:
     ):
         while True:
             live.update(drawn(summary, live.console.height), refresh=True)
-            threading.Event().wait(pause)
+            time.sleep(pause)
             pause = interval
             try:
                 summary = reader.read().summary

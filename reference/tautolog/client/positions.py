@@ -56,8 +56,12 @@ def parse_time(text: str, option: str, expected: str = "a time (ISO-8601 or ms)"
     return round((moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp() * 1000)
 
 
-def partitions_of(admin: KafkaAdminClient, cluster: Cluster, topic: str, wanted: tuple[int, ...] = ()) -> list[int]:
+def partitions_of(
+    admin: KafkaAdminClient, cluster: Cluster, topic: str, wanted: tuple[int, ...] = ()
+) -> list[TopicPartition]:
     """Return the partitions of a topic, or only the wanted ones. Fail if one does not exist."""
+    from kafka import TopicPartition
+
     (found,) = with_retries(lambda: admin.describe_topics([topic]))
     if found["error_code"]:
         raise Failed(cluster.refusal(f"topic {topic}", found["error_code"], None))
@@ -67,7 +71,7 @@ def partitions_of(admin: KafkaAdminClient, cluster: Cluster, topic: str, wanted:
             raise Failed(
                 f"topic {topic} on {cluster} has no partition {partition}: its partitions are {there[0]} to {there[-1]}"
             )
-    return sorted(wanted) or there
+    return [TopicPartition(topic, index) for index in sorted(wanted) or there]
 
 
 def bounds(

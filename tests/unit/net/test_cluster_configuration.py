@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from tautolog.cli.serve import read_settings, syncing
+from tautolog.cli.serve import syncing
+from tautolog.client.config_files import read_settings
 from tautolog.local.brokers import Plan, configure
 
 

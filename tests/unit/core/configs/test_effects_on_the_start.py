@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from support.config_effects import shows
-from tautolog.cli.serve import combine
+from tautolog.net.options import combine
 
 
 @shows(("node.id", 5, None, 5), ("broker.id", 5, None, 5))

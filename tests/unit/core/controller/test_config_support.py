@@ -5,8 +5,6 @@ import os
 import pytest
 
 from support.whole_broker import WholeBroker
-from tautolog.cli.errors import Usage
-from tautolog.cli.serve import combine
 from tautolog.core.configs import definitions, support
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Effect, Resource
@@ -15,7 +13,8 @@ from tautolog.core.messages import alter_configs as replacing
 from tautolog.core.messages import incremental_alter_configs as altering
 from tautolog.core.metadata.records import ConfigRecord
 from tautolog.net.config_notices import Notices
-from tautolog.net.directory import claim
+from tautolog.net.directory import Refused, claim
+from tautolog.net.options import combine
 
 REFUSED = [one for one in definitions.broker().values() if one.effect is Effect.REFUSED]
 SINGLE_NODE = {
@@ -124,23 +123,23 @@ def test_bootstrap_servers_may_name_only_the_node_itself(tmp_path):
     name = "controller.quorum.bootstrap.servers"
     assert combine(SINGLE_NODE | {name: "localhost:9093"}, tmp_path, None, None).node_id == 1
     for servers in ("localhost:9093,localhost:9094", "other.example:9093"):
-        with pytest.raises(Usage, match="is not this node"):
+        with pytest.raises(Refused, match="is not this node"):
             combine(SINGLE_NODE | {name: servers}, tmp_path, None, None)
 
 
 def test_metadata_log_dir_must_be_the_data_directory(tmp_path):
     combine({"metadata.log.dir": str(tmp_path)}, tmp_path, None, None)
-    with pytest.raises(Usage, match="always in the data directory"):
+    with pytest.raises(Refused, match="always in the data directory"):
         combine({"metadata.log.dir": str(tmp_path / "fast")}, tmp_path, None, None)
 
 
 def test_broker_id_is_the_id_of_the_node(tmp_path):
     assert combine({"broker.id": "0"}, tmp_path, None, None).node_id == 0
-    with pytest.raises(Usage, match="two names"):
+    with pytest.raises(Refused, match="two names"):
         combine({"broker.id": "0", "node.id": "1"}, tmp_path, None, None)
 
 
-def test_directory_that_has_ignored_broker_id_keeps_its_id(tmp_path, capsys):
+def test_directory_that_has_ignored_broker_id_keeps_its_id(tmp_path, caplog):
     os.close(claim(tmp_path)[1])
     assert combine({"broker.id": "7"}, tmp_path, None, None).node_id == 1
-    assert "broker.id=7 has no effect" in capsys.readouterr().err
+    assert "broker.id=7 has no effect" in caplog.text

@@ -1,0 +1,46 @@
+"""Creates, lists and deletes the ACLs of a cluster. A refusal raises `Failed`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from tautolog.client.cluster import Cluster
+from tautolog.client.link import ask_any
+from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
+from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
+from tautolog.core.messages.describe_acls import DescribeAclsRequest
+from tautolog.core.metadata.acls import (
+    ANY,
+    Acl,
+    Filter,
+)
+
+DESCRIBE_ACLS, CREATE_ACLS, DELETE_ACLS = (29, 1, 3), (30, 1, 3), (31, 1, 3)
+
+
+def create(cluster: Cluster, acls: Iterable[Acl]) -> None:
+    """Add these ACLs."""
+    answer = ask_any(cluster, CREATE_ACLS, CreateAclsRequest([AclCreation(*one) for one in acls]))
+    cluster.check("the ACLs", *answer.results)
+
+
+def matching(cluster: Cluster, filters: Sequence[Filter]) -> list[Acl]:
+    """Return the ACLs that match one of the filters. All are read, because a request has only one filter."""
+    answer = ask_any(cluster, DESCRIBE_ACLS, DescribeAclsRequest(ANY, None, ANY, None, None, ANY, ANY))
+    cluster.check("the list of ACLs", answer)
+    acls = [_read(resource, entry) for resource in answer.resources for entry in resource.acls]
+    return [one for one in acls if any(wanted.matches(one) for wanted in filters)]
+
+
+def delete(cluster: Cluster, filters: Iterable[Filter]) -> list[Acl]:
+    """Delete the ACLs that match one of the filters, and return them."""
+    request = DeleteAclsRequest([DeleteAclsFilter(*one) for one in filters])
+    results = ask_any(cluster, DELETE_ACLS, request).filter_results
+    deleted = [one for result in results for one in result.matching_acls]
+    cluster.check("the deletion of ACLs", *results, *deleted)
+    return [_read(one, one) for one in deleted]
+
+
+def _read(resource: Any, entry: Any) -> Acl:
+    return Acl._make(getattr(resource if number < 3 else entry, name) for number, name in enumerate(Acl._fields))

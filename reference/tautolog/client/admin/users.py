@@ -1,0 +1,67 @@
+"""Adds, lists and deletes the SCRAM users of a cluster. A password never leaves this process, only its salted hash."""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+from collections.abc import Collection
+from typing import Any
+
+from tautolog.client.errors import Failed
+from tautolog.client.link import FIRST, Link
+from tautolog.core.messages.alter_user_scram_credentials import (
+    AlterUserScramCredentialsRequest,
+    ScramCredentialDeletion,
+    ScramCredentialUpsertion,
+)
+from tautolog.core.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
+from tautolog.core.security import scram
+
+DESCRIBE_USERS, ALTER_USERS = (50, 0, 0), (51, 0, 0)
+
+
+def by_name(link: Link) -> dict[str, dict[str, int]]:
+    """Return the iterations of each mechanism of each user."""
+    answer = link.ask(
+        FIRST, DESCRIBE_USERS, DescribeUserScramCredentialsRequest([])
+    )  # Kafka does not answer a refused None
+    link.cluster.check("the list of users", answer)
+    names = {mechanism.number: name for name, mechanism in scram.BY_NAME.items()}
+    return {
+        found.user: {names[one.mechanism]: one.iterations for one in found.credential_infos if one.mechanism in names}
+        for found in answer.results
+    }
+
+
+def set_password(link: Link, name: str, password: bytes, wanted: Collection[str], iterations: int) -> bool:
+    """Give a user this password, for the `wanted` mechanisms and no others. Return whether the user existed."""
+    before = by_name(link).get(name, {})
+    for one in wanted:
+        number, digest = scram.BY_NAME[one]
+        salt = secrets.token_bytes(32)
+        salted = hashlib.pbkdf2_hmac(digest, password, salt, iterations)
+        _change(link, name, upsertions=[ScramCredentialUpsertion(name, number, iterations, salt, salted)])
+    _remove(link, name, [one for one in before if one not in wanted])  # the old password
+    return bool(before)
+
+
+def delete(link: Link, name: str) -> None:
+    """Delete a user with all its mechanisms."""
+    mechanisms = by_name(link).get(name)
+    if not mechanisms:
+        raise Failed(f"user {name} does not exist on {link.cluster}")
+    _remove(link, name, list(mechanisms))
+
+
+def _remove(link: Link, name: str, mechanisms: list[str]) -> None:
+    for one in mechanisms:
+        _change(link, name, deletions=[ScramCredentialDeletion(name, scram.BY_NAME[one].number)])
+
+
+def _change(link: Link, name: str, **change: Any) -> None:
+    """Send one change, because Kafka refuses two changes of a user in one request.
+
+    All changes use the first connection. After a change of the own password, a new one would be refused.
+    """
+    answer = link.ask(FIRST, ALTER_USERS, AlterUserScramCredentialsRequest(**change))
+    link.cluster.check(f"user {name}", *answer.results)
