@@ -20,9 +20,8 @@ from tests.support.sim_lab import Lab
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.sim.choices import Seeded
-from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.consumer import Consumer
-from tautolog.sim.cluster import PORT, add_brokers, all_ready
+from tautolog.sim.cluster import Cluster, Topic
 from tautolog.sim.world import World
 from tautolog_checkers import Outcome
 
@@ -49,16 +48,10 @@ def idle(seconds: int) -> float:
 def idle_cluster(seconds: int) -> float:
     """Return the virtual seconds per second of CPU time while three brokers only fetch from each other and send heartbeats."""
     world = World(Seeded(1))
-    brokers = add_brokers(world, ["broker-1", "broker-2", "broker-3"], {"default.replication.factor": "3"})
-    for broker in brokers:
-        broker.start()
-    assert world.run_for(15_000, lambda: all_ready(brokers))
-    admin = world.add_client("admin", lambda _: Admin(world.choices.stream("admin"), bootstrap=[("broker-1", PORT)]))
-    admin.start()
-    admin.act(lambda now: admin.node.create_topic(now, "orders", 3))
+    cluster = Cluster(world, 3, {"default.replication.factor": "3"})
+    cluster.start([Topic("orders", 3)])
     world.run_for(15_000)
-    admin.kill()
-    assert [len(broker.node.replicas.partitions) for broker in brokers] == [3, 3, 3]
+    assert [len(broker.node.replicas.partitions) for broker in cluster.brokers] == [3, 3, 3]
     began = time.process_time()
     world.run_for(seconds * 1000)
     return seconds / (time.process_time() - began)

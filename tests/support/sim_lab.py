@@ -2,55 +2,38 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from tautolog.core.broker import Broker
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Seeded
-from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.consumer import Committed, Consumer
 from tautolog.sim.clients.producer import Producer
+from tautolog.sim.cluster import Cluster, Topic
 from tautolog.sim.faults import Fault, apply
 from tautolog.sim.world import World
 
 BROKER = "broker-1"
-BOOTSTRAP = [(BROKER, 9092)]
 
 
 class Lab:
     """One broker with the topic `orders` (one partition). Times are virtual milliseconds."""
 
-    def __init__(
-        self, *, fsync=Fsync.ALWAYS, seed=1, partitions=1, topic="orders", choices=None, without=(), **settings
-    ):
-        self.world = World(Seeded(seed) if choices is None else choices)
-        self.without = frozenset(without)
+    def __init__(self, *, fsync=Fsync.ALWAYS, seed=1, partitions=1, topic="orders", without=(), **settings):
+        self.world = World(Seeded(seed))
         self.reports = []
         self.world.on_report = lambda process, level, text: self.reports.append((process, level, text))
-        self.settings = {"group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "1", **settings}
-        self.broker = self.world.add_server(BROKER, 9092, self._broker, fsync=fsync)
-        self.broker.start()
-        self.admin = self.client("admin", Admin)
-        self.admin.act(lambda now: self.admin.node.create_topic(now, topic, partitions))
-        assert self.until(self.admin.node.take)
-
-    def _broker(self, disk, process):
-        chance = self.world.choices.stream("chance")
-        endpoint = process.host, 9092
-        return Broker(
-            disk, chance, node_id=1, cluster_id="lab", endpoint=endpoint, settings=self.settings, without=self.without
-        )
+        settings = {"group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "1", **settings}
+        self.cluster = Cluster(self.world, [BROKER], settings, fsync, partial(Broker, without=frozenset(without)))
+        (self.broker,) = self.cluster.brokers
+        self.cluster.start([Topic(topic, partitions)])
 
     @property
     def now_ms(self):
-        return self.world.now_ns // 1_000_000
+        return self.world.now_ms
 
     def client(self, host, kind, **options):
-        def make(process):
-            stream = self.world.choices.stream(f"{host}/{process.runs}")
-            return kind(stream, bootstrap=BOOTSTRAP, client_id=host, **options)
-
-        process = self.world.add_client(host, make)
-        process.start()
-        return process
+        return self.cluster.start_client(host, kind, client_id=host, **options)
 
     def producer(self, host="producer-1", **options):
         return self.client(host, Producer, **{"linger_ms": 0, "request_timeout_ms": 2000, **options})

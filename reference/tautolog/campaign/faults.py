@@ -14,7 +14,7 @@ from tautolog.history.recorder import Recorder
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Stream
 from tautolog.sim.faults import FAULTS, Fault, apply
-from tautolog.sim.machine import State
+from tautolog.sim.process import State
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.world import World
 

@@ -20,7 +20,6 @@ from collections.abc import Iterable
 import attrs
 
 from tautolog.core.broker import Broker
-from tautolog.core.errors import InvariantBroken
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.records import OffsetKey, read_key, read_offset
 from tautolog.core.groups.streams.group import StreamsGroup
@@ -30,14 +29,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.replay import Replay
 from tautolog.core.topic_partition import TopicIdPartition
 from tautolog.sim.disk import SimDisk
-
-
-class BrokenInvariant(InvariantBroken):
-    """An invariant does not hold. `node_id` is the broker that shows it. A broker never contains this exception."""
-
-    def __init__(self, node_id: int, text: str) -> None:
-        super().__init__(text)
-        self.node_id = node_id
+from tautolog.sim.steps import BrokenInvariant
 
 
 @attrs.define

@@ -22,7 +22,7 @@ from tautolog import __version__
 from tautolog.campaign import sharing
 from tautolog.campaign.applications import FinalReader, MemberApplication, SharedState
 from tautolog.campaign.faults import Nemesis, draw_plan
-from tautolog.campaign.invariants import BrokenInvariant, Invariants
+from tautolog.campaign.invariants import Invariants
 from tautolog.campaign.profiles import Profile
 from tautolog.campaign.step_invariants import with_checked_steps
 from tautolog.campaign.transactional import COPIED, CopyingApplication
@@ -39,9 +39,10 @@ from tautolog.sim.choices import Choices, Seeded
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.faults import Fault
-from tautolog.sim.machine import NodeFailed, State
 from tautolog.sim.plan import Plan, PlanError
+from tautolog.sim.process import NodeFailed, State
 from tautolog.sim.scheduler import MILLISECOND
+from tautolog.sim.steps import BrokenInvariant
 from tautolog.sim.world import World
 from tautolog_checkers import Outcome, Verdict, check_history
 from tautolog_checkers.history.jsonl import read_lines
@@ -230,11 +231,11 @@ class Run:
 
     def _safety_phase(self) -> None:
         self.participants.populate(self._clients)
-        if self._traces is not None:
+        if (traces := self._traces) is not None:
             for process in self.participants.senders:
-                process.on_step = self._traces.observe_sender
+                process.on_step = lambda application: traces.observe_sender(application.client)
             for process in self.participants.members:
-                process.on_step = self._traces.observe_member
+                process.on_step = lambda application: traces.observe_member(application.client)
         start_ms = self.world.now_ns // 1_000_000
         if self._plan is None:
             stream = self.world.choices.stream("faults")

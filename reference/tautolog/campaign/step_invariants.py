@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from tautolog.campaign.invariants import BrokenInvariant, partition_name
+from tautolog.campaign.invariants import partition_name
 from tautolog.core.broker import Broker
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.group import ClassicGroup
@@ -31,6 +31,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.records.batch import batches
 from tautolog.core.records.errors import RecordsError
 from tautolog.sim.disk import SimDisk
+from tautolog.sim.steps import BrokenInvariant
 
 
 def with_checked_steps(make_broker: Callable[..., Broker]) -> Callable[..., Broker]:

@@ -35,7 +35,7 @@ from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.clients.producer import Producer
 from tautolog.sim.clients.share_consumer import ShareConsumer
 from tautolog.sim.clients.transactions import TransactionalProducer
-from tautolog.sim.cluster import PORT, add_brokers
+from tautolog.sim.cluster import Cluster
 from tautolog.sim.world import World
 
 _REQUESTS: Final = (0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19, 20, 21, 22, 23, 37, 42, 44)
@@ -78,9 +78,9 @@ class Participants:
         """The shortest and the longest pause of the clients of a small workload."""
         frequent = maintenance.BROKER_SETTINGS if profile.maintenance else {}
         self.settings = {**self._broker_settings(), **frequent, **(configs or {})}
-        names = [f"broker-{number}" for number in range(1, profile.brokers + 1)]
-        self.bootstrap = [(name, PORT) for name in names]
-        self.brokers = add_brokers(world, names, self.settings, fsync, make_broker)
+        cluster = Cluster(world, profile.brokers, self.settings, fsync, make_broker)
+        self.bootstrap = cluster.bootstrap
+        self.brokers = cluster.brokers
         self.senders: list[ClientProcess] = []
         self.members: list[ClientProcess] = []
         self.share_members: list[ClientProcess] = []

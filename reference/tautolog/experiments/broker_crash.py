@@ -19,10 +19,11 @@ from typing import Final
 from tautolog.core.ports import Chance
 from tautolog.core.records.record import records
 from tautolog.experiments.charts import Bars, draw_bars
-from tautolog.experiments.cluster import Cluster, Topic
+from tautolog.experiments.cluster import three_brokers
 from tautolog.experiments.experiment import ANY, Experiment, Row, Settings, merged, spelled
 from tautolog.sim.clients.batches import Batch, Lane
 from tautolog.sim.clients.producer import Producer
+from tautolog.sim.cluster import Cluster, Topic
 
 TOPIC: Final = "orders"
 FAILURE, ACKS, REPLICAS = "failure", "acks", "replication.factor"
@@ -91,10 +92,10 @@ class Load(Producer):
 
 def measure(seed: int, settings: Settings) -> Row:
     """Run one combination of the settings."""
-    with Cluster(seed, {"default.replication.factor": str(settings[REPLICAS])}) as cluster:
+    with three_brokers(seed, {"default.replication.factor": str(settings[REPLICAS])}) as cluster:
         configs = {name: spelled(settings[name]) for name in (MIN_INSYNC, UNCLEAN)}
         cluster.start([Topic(TOPIC, 1, configs)])
-        producer = cluster.client("producer", lambda chance: Load(chance, cluster.bootstrap, settings[ACKS]))
+        producer = cluster.start_client("producer", Load, acks=settings[ACKS])
         load: Load = producer.node
         cluster.world.run_for(1000)
         _fail(cluster, load, settings[FAILURE])
@@ -116,7 +117,7 @@ def _fail(cluster: Cluster, load: Load, failure: str) -> None:
     """Crash the leader, and start it again."""
     world = cluster.world
     leader = cluster.leader(TOPIC, 0)
-    followers = [broker for broker in cluster.brokers.values() if broker is not leader]
+    followers = [broker for broker in cluster.brokers if broker is not leader]
     if failure == LEADER_LAST:
         for follower in followers:
             follower.kill()

@@ -14,17 +14,17 @@ With `load` = `hot partition`, half of all messages have keys of one partition.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from typing import Final
 
 from tautolog.core.ports import Chance
 from tautolog.experiments.burst_worker import HANDLER_MS
 from tautolog.experiments.charts import Curves, draw_curves
-from tautolog.experiments.cluster import Cluster, Topic
+from tautolog.experiments.cluster import three_brokers
 from tautolog.experiments.experiment import Experiment, Row, Settings
 from tautolog.sim.clients.consumer import Assigned, Consumer
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.clients.producer import Producer
+from tautolog.sim.cluster import Cluster, Topic
 from tautolog.worker.scaling import Load, Policy
 
 TOPIC: Final = "orders"
@@ -108,7 +108,7 @@ class Group:
         """Start or stop workers."""
         while len(self.running) < count:
             name = f"worker-{len(self.started) + 1}"
-            process = self.cluster.client(name, partial(Handler, bootstrap=self.cluster.bootstrap, name=name))
+            process = self.cluster.start_client(name, Handler, name=name)
             process.act(process.node.subscribe, [TOPIC])
             process.act(lambda _, node=process.node: node.work())
             self.running.append(process)
@@ -128,11 +128,11 @@ class Group:
 
 def measure(seed: int, settings: Settings) -> Row:
     """Run one combination of the settings until the group has caught up."""
-    with Cluster(seed, {"default.replication.factor": "1"}) as cluster:
+    with three_brokers(seed, {"default.replication.factor": "1"}) as cluster:
         cluster.start([Topic(TOPIC, settings[PARTITIONS], {})])
         group = Group(cluster)
         cluster.world.run_for(5000)
-        producer = cluster.client("producer", partial(Writer, bootstrap=cluster.bootstrap, settings=settings))
+        producer = cluster.start_client("producer", Writer, settings=settings)
         writer: Writer = producer.node
         producer.act(lambda _: writer.write())
         policy = Policy(LEAST, MOST)

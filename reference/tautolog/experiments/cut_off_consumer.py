@@ -15,18 +15,18 @@ The setting `remedy` has these values:
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from itertools import pairwise
 from typing import Any, Final
 
 from tautolog.core.ports import Chance
 from tautolog.experiments.charts import Bars, draw_bars
-from tautolog.experiments.cluster import Cluster, Topic
+from tautolog.experiments.cluster import three_brokers
 from tautolog.experiments.experiment import ANY, Experiment, Row, Settings, merged
 from tautolog.sim.clients.consumer import Assigned, Consumer
 from tautolog.sim.clients.group import Phase
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.clients.producer import Producer
+from tautolog.sim.cluster import Cluster, Topic
 from tautolog.sim.server_process import ServerProcess
 from tautolog.worker.watchdog import Watchdog
 
@@ -86,10 +86,10 @@ class Member(Consumer):
 def measure(seed: int, settings: Settings) -> Row:
     """Run one combination of the settings."""
     configs = {"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector"}
-    with Cluster(seed, configs) as cluster:
+    with three_brokers(seed, configs) as cluster:
         owner, other, leader, coordinator = _prepare(cluster, settings)
         world = cluster.world
-        cut_ms, joined = cluster.now_ms, other.node.joined
+        cut_ms, joined = cluster.world.now_ms, other.node.joined
         for broker in {LEADER: [leader], COORDINATOR: [coordinator], BOTH: [leader, coordinator]}[settings[CUT]]:
             world.network.cut(owner.host, broker.host)
         end_ms = cut_ms + 2 * max(settings[SESSION], ACT_AFTER_S * 1000)
@@ -98,10 +98,10 @@ def measure(seed: int, settings: Settings) -> Row:
             leader.stop()
             world.run_for(10_000)
             leader.start()
-        world.run_for(end_ms - cluster.now_ms, lambda: bool(other.node.received_ms))
+        world.run_for(end_ms - cluster.world.now_ms, lambda: bool(other.node.received_ms))
         world.run_for(5000)
         received = [[time / 1000 for time in member.node.received_ms] for member in (owner, other)]
-        return outcome(settings, cut_ms / 1000, cluster.now_ms / 1000, *received) | {
+        return outcome(settings, cut_ms / 1000, cluster.world.now_ms / 1000, *received) | {
             "rebalances": other.node.joined - joined
         }
 
@@ -122,16 +122,15 @@ def _prepare(cluster: Cluster, settings: Settings) -> tuple[ClientProcess, Clien
     topics = [f"orders-{number}" for number in range(len(cluster.brokers))]
     cluster.start([Topic(name, 1, {}) for name in topics])
     members = [
-        cluster.client(name, partial(Member, bootstrap=cluster.bootstrap, name=name, settings=settings))
-        for name in ("consumer-1", "consumer-2")
+        cluster.start_client(name, Member, name=name, settings=settings) for name in ("consumer-1", "consumer-2")
     ]
     first = members[0].node.membership
     members[0].act(lambda _: first.find_coordinator())
     cluster.wait(lambda: first.coordinator is not None, "the group has a coordinator")
-    coordinator = next(broker for broker in cluster.brokers.values() if broker.host == first.coordinator.host)
+    coordinator = next(broker for broker in cluster.brokers if broker.host == first.coordinator.host)
     topic = next(name for name in topics if cluster.leader(name, 0) is not coordinator)
     leader = cluster.leader(topic, 0)
-    third = next(broker for broker in cluster.brokers.values() if broker not in {leader, coordinator})
+    third = next(broker for broker in cluster.brokers if broker not in {leader, coordinator})
     for member in members:
         if settings[REMEDY] == OTHER_REPLICA:
             member.node.fetcher.rack = third.host
@@ -139,7 +138,7 @@ def _prepare(cluster: Cluster, settings: Settings) -> tuple[ClientProcess, Clien
             member.node.watchdog = Watchdog(ACT_AFTER_S)
         member.act(member.node.subscribe, [topic])
         member.act(lambda _, node=member.node: node.watch())
-    writer = cluster.client("producer", lambda chance: Writer(chance, bootstrap=cluster.bootstrap))
+    writer = cluster.start_client("producer", Writer)
     writer.node.topic = topic
     writer.act(lambda _: writer.node.write())
     cluster.wait(lambda: all(member.node.membership.phase == Phase.STABLE for member in members), "the group is stable")

@@ -137,7 +137,7 @@ class ConsumerGroupsTrace:
         bounds = {
             "Member": max(len(writer.members), 1),
             "Epoch": MOST_EPOCHS,
-            "TopicIdPartition": max(len(writer.partitions), 1),
+            "Partition": max(len(writer.partitions), 1),
             "Offset": max([1, *map(len, writer.selected.values())]),
         }
         return [{"model": "groups-848", "bounds": bounds}, *lines]

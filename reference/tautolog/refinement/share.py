@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from tautolog.campaign.invariants import BrokenInvariant
 from tautolog.core.share.batches import Batch, RecordState, Stored
 from tautolog.core.share.in_flight import Acknowledged, Answer, Changes, InFlight, Request
 from tautolog.core.share.leader import SharePartition
 from tautolog.core.share.records import Key
+from tautolog.sim.steps import BrokenInvariant
 from tautolog_modelcheck.conform.trace_file import parse_trace
 from tautolog_modelcheck.conform.validate import Validator
 from tautolog_spec.models import load

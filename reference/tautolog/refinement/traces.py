@@ -6,8 +6,6 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from tautolog.campaign.applications import MemberApplication, SendingApplication
-from tautolog.campaign.steps import after_each_step
 from tautolog.core.broker import Broker
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.metadata.records import decode
@@ -18,6 +16,9 @@ from tautolog.refinement.idempotence import IdempotenceTrace, Number
 from tautolog.refinement.quorum import QuorumTrace
 from tautolog.refinement.replication import ReplicationTrace
 from tautolog.refinement.transactions import TransactionsTrace, Written
+from tautolog.sim.clients.consumer import Consumer
+from tautolog.sim.clients.producer import Producer
+from tautolog.sim.steps import after_each_step
 
 
 class Traces:
@@ -67,14 +68,14 @@ class Traces:
         if partition is not None:
             self._replication.observe(broker.node_id, partition, self._now_ns())
 
-    def observe_sender(self, application: SendingApplication) -> None:
-        """Call this after each step of an application with a producer."""
-        if application.client.transactional_id is None:  # the others leave out sequence numbers
-            self._idempotence.observe(application.client, self._now_ns())
+    def observe_sender(self, client: Producer) -> None:
+        """Call this after each step of a producer."""
+        if client.transactional_id is None:  # the others leave out sequence numbers
+            self._idempotence.observe(client, self._now_ns())
 
-    def observe_member(self, application: MemberApplication) -> None:
-        """Call this after each step of an application in a group."""
-        self._groups.observe_member(application.client, self._now_ns)
+    def observe_member(self, client: Consumer) -> None:
+        """Call this after each step of a consumer in a group."""
+        self._groups.observe_member(client, self._now_ns)
 
     def files(self, **others: list[dict[str, Any]]) -> dict[str, bytes]:
         """The name of each model, and its trace in the file format. Call this after the run. `others` are more traces."""

@@ -14,8 +14,9 @@ import attrs
 
 from tautolog.core.quorum.voter_changes import remove_voter
 from tautolog.sim.disk import Operation
-from tautolog.sim.machine import Machine, Process
+from tautolog.sim.machine import Machine
 from tautolog.sim.network import Link
+from tautolog.sim.process import Process
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World

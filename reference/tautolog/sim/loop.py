@@ -22,14 +22,12 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import suppress
 from heapq import heappop, heappush
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn, TypeVar
 
 from tautolog.sim.disk import Sync
+from tautolog.sim.machine import Machine, Tenant
 from tautolog.sim.scheduler import MICROSECOND, SECOND
-from tautolog.sim.transport import Port, SimServer, SimTransport
-
-if TYPE_CHECKING:
-    from tautolog.sim.machine import Process
+from tautolog.sim.transport import Port, SimServer, SimTransport, SocketLoop
 
 T = TypeVar("T")
 Callback = Callable[..., object]
@@ -95,16 +93,15 @@ class SimTask(asyncio.Task[T]):
         return self.number
 
 
-class SimLoop(asyncio.AbstractEventLoop):
+class SimLoop(SocketLoop):
     """The loop of one run of one process."""
 
-    def __init__(self, process: Process) -> None:
+    def __init__(self, machine: Machine, process: Tenant) -> None:
         self.process = process
-        self.machine = process.machine
-        self.scheduler = process.world.scheduler
+        self.machine = machine
+        self.scheduler = machine.site.scheduler
         self.signals: dict[int, tuple[Callback, tuple[Any, ...]]] = {}
-        self.transports: dict[SimTransport, None] = {}
-        """The open connections of the process."""
+        self.transports = {}
         self._connected: dict[Any, SimTransport] = {}
         self._clock = self.machine.clock
         self._ready: deque[SimHandle] = deque()
@@ -410,7 +407,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         name = host.decode() if isinstance(host, bytes) else host or ""
         if name in {"", "localhost", "127.0.0.1", "::1", "0.0.0.0", "::"}:  # noqa: S104  # compared, not bound
             return self.machine.host
-        if name not in self.process.world.machines:
+        if name not in self.machine.site.machines:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
         return name
 
@@ -475,6 +472,6 @@ class SimLoop(asyncio.AbstractEventLoop):
         name = self._find(host)
         transport = SimTransport(self, (self.machine.host, self.machine.free_port(0)), (name, port))
         transport.opening = opened
-        world = self.process.world
-        transport.attach(world.network.connect(transport, Port(world.machines[name], port)))
+        site = self.machine.site
+        transport.attach(site.network.connect(transport, Port(site.machines[name], port)))
         return transport

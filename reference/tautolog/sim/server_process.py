@@ -16,7 +16,8 @@ from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.net.node import Fsync
 from tautolog.net.server import DiskTooSlow, Endpoint, Server
 from tautolog.sim.disk import SimDisk
-from tautolog.sim.machine import Machine, NodeFailed, Process, State
+from tautolog.sim.machine import Machine
+from tautolog.sim.process import NodeFailed, Process, State
 from tautolog.sim.scheduler import MILLISECOND
 
 RESTART_MS: Final = 1000
@@ -120,4 +121,4 @@ class ServerProcess(Process):
                 if self.runs == run and self.machine.has_power:
                     self.start()
 
-            self.world.scheduler.after(RESTART_MS * MILLISECOND, again)
+            self.site.scheduler.after(RESTART_MS * MILLISECOND, again)

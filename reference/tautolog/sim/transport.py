@@ -11,16 +11,15 @@ import asyncio
 import contextvars
 import errno
 import socket
+from abc import abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 from zlib import crc32
 
+from tautolog.sim.machine import Machine
 from tautolog.sim.network import DATA, Connection
-
-if TYPE_CHECKING:
-    from tautolog.sim.loop import SimLoop
-    from tautolog.sim.machine import Machine
+from tautolog.sim.scheduler import Scheduler
 
 KERNEL_BYTES: Final = 256 * 1024
 """The buffered bytes of one direction of a connection."""
@@ -28,6 +27,19 @@ LARGEST_READ: Final = 256 * 1024
 HIGH_WATER: Final = 64 * 1024
 _EOF: Final = object()
 """Marks the end of the data, in place of bytes."""
+
+
+class SocketLoop(asyncio.AbstractEventLoop):
+    """An event loop, as its sockets see it (`tautolog.sim.loop.SimLoop`)."""
+
+    machine: Machine
+    scheduler: Scheduler
+    transports: dict[SimTransport, None]
+    """The open connections of the process."""
+
+    @abstractmethod
+    def call_now(self, callback: Callable[[Any], object], argument: Any = None) -> None:
+        """Pass an event of a socket to the process."""
 
 
 class SimSocket:
@@ -83,12 +95,9 @@ class Port:
         """Accept the connection in the kernel, and notify the process."""
         server = self.machine.ports.get(self.number)
         if server is None:
-            self.machine.world.scheduler.after(0, lambda _: connection.end(self, "reset"))
-            return
-        transport = SimTransport(server.loop, (self.host, self.number), connection.caller.address)  # type: ignore[attr-defined]  # a transport
-        connection.listener = transport
-        transport.attach(connection)
-        server.loop.call_now(server.accept, transport)
+            self.machine.site.scheduler.after(0, lambda _: connection.end(self, "reset"))
+        else:
+            server.opened(connection)
 
     def arrived(self, connection: Connection, payload: Any) -> None:
         """Does nothing: a port that has not accepted a connection gets no data."""
@@ -100,7 +109,7 @@ class Port:
 class SimServer(asyncio.AbstractServer):
     """A process's listening socket."""
 
-    def __init__(self, loop: SimLoop, port: int, factory: Callable[[], asyncio.BaseProtocol]) -> None:
+    def __init__(self, loop: SocketLoop, port: int, factory: Callable[[], asyncio.BaseProtocol]) -> None:
         self.loop = loop
         self.port = port
         self._factory = factory
@@ -112,8 +121,14 @@ class SimServer(asyncio.AbstractServer):
         """The listening socket, while there is one."""
         return () if self._closed.done() else (SimSocket((self.loop.machine.host, self.port)),)
 
-    def accept(self, transport: SimTransport) -> None:
-        """Give a new connection its protocol."""
+    def opened(self, connection: Connection) -> None:
+        """Accept a connection in the kernel. It gets its protocol when the process runs."""
+        transport = SimTransport(self.loop, (self.loop.machine.host, self.port), connection.caller.address)  # type: ignore[attr-defined]  # a transport
+        connection.listener = transport
+        transport.attach(connection)
+        self.loop.call_now(self._accept, transport)
+
+    def _accept(self, transport: SimTransport) -> None:
         transport.begin(self._factory())
 
     def close(self) -> None:
@@ -141,7 +156,7 @@ class SimServer(asyncio.AbstractServer):
         if self.loop.machine.ports.get(self.port) is self:
             del self.loop.machine.ports[self.port]
 
-    def get_loop(self) -> SimLoop:
+    def get_loop(self) -> SocketLoop:
         """The loop that accepts connections."""
         return self.loop
 
@@ -171,7 +186,7 @@ class SimServer(asyncio.AbstractServer):
 class SimTransport(asyncio.Transport):
     """One end of a connection. The process side is asyncio's `Transport`; the other side is the network's `End`."""
 
-    def __init__(self, loop: SimLoop, address: tuple[str, int], peer: tuple[str, int]) -> None:
+    def __init__(self, loop: SocketLoop, address: tuple[str, int], peer: tuple[str, int]) -> None:
         super().__init__({"sockname": address, "peername": peer, "socket": SimSocket(address, peer)})
         self.loop = loop
         self.host = loop.machine.host

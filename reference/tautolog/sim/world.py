@@ -21,44 +21,22 @@ from tautolog.net.node import Fsync
 from tautolog.sim.choices import Choices
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.disk import SimDisk
-from tautolog.sim.loop import SimLoop
-from tautolog.sim.machine import Machine, Process
-from tautolog.sim.network import Network
-from tautolog.sim.scheduler import MILLISECOND, Scheduler
+from tautolog.sim.machine import Site
+from tautolog.sim.process import Process
+from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.server_process import ServerProcess
 
 
-class World:
+class World(Site):
     """All parts of a run. Adding a process does not start it."""
 
     def __init__(self, choices: Choices) -> None:
-        self.choices = choices
-        self.scheduler = Scheduler()
-        self.network = Network(self.scheduler, choices)
-        self.machines: dict[str, Machine] = {}
+        super().__init__(choices)
         self.processes: dict[str, Process] = {}
         self.observers: set[str] = set()
         """The machines that no fault cuts off."""
-        self.on_report: Callable[[str, str, str], None] = lambda _process, _level, _text: None
-        """Called with each line that a process writes to its operator's log: process, level, text."""
-        self.on_end: Callable[[str], None] = lambda _process: None
-        """Called with the name of a process when it ends for any reason."""
-        self.killed: list[SimLoop] = []
-        """The loops of killed processes with unfinished tasks. Python would run each `finally` when it frees a task."""
-
-    @property
-    def now_ns(self) -> int:
-        """Virtual time since the run began."""
-        return self.scheduler.now_ns
 
     # building: each process runs on a machine with its name, unless `host` names another one
-
-    def machine(self, host: str) -> Machine:
-        """The machine of this name. The first call creates it."""
-        machine = self.machines.get(host)
-        if machine is None:
-            machine = self.machines[host] = Machine(self, host)
-        return machine
 
     def add_server(
         self,
@@ -66,12 +44,12 @@ class World:
         port: int,
         make: Callable[[SimDisk, ServerProcess], Any],
         *,
-        node_port: int | None = None,
+        node_port: int,
         host: str | None = None,
         fsync: Fsync = Fsync.ALWAYS,
     ) -> ServerProcess:
         """Add a server with a port for clients and a port for other nodes. `make` creates the node of each run."""
-        listeners = {CLIENTS: port} if node_port is None else {CLIENTS: port, CONTROLLERS: node_port}
+        listeners = {CLIENTS: port, CONTROLLERS: node_port}
         process = ServerProcess(self.machine(host or name), name, listeners, make, fsync=fsync)
         self.add(process)
         return process
@@ -133,28 +111,16 @@ class World:
         self.on_end = lambda _process: None
         for process in self.processes.values():
             process.kill()
-        if not self.killed:
+        killed = [loop for process in self.processes.values() for loop in process.killed]
+        if not killed:
             return
         listener, sys.unraisablehook = sys.unraisablehook, lambda _: None  # a killed program cannot end cleanly
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
-            for loop in self.killed:
+            for loop in killed:
                 loop.free()
-            if any(type(loop.process) is Process for loop in self.killed):
-                self.killed[0].free(gc.collect)  # libraries leave parts of a program in reference cycles
-        self.killed.clear()
+            if any(type(loop.process) is Process for loop in killed):
+                killed[0].free(gc.collect)  # libraries leave parts of a program in reference cycles
+        for process in self.processes.values():
+            process.killed.clear()
         sys.unraisablehook = listener
-
-    # for processes
-
-    def fail(self, failure: Exception) -> None:
-        """Let `run_for` raise this."""
-
-        def stop(_: None) -> None:
-            raise failure
-
-        self.scheduler.after(0, stop)
-
-    def ended(self, process: Process) -> None:
-        """A process has ended."""
-        self.on_end(process.name)

@@ -13,15 +13,15 @@ import attrs
 
 from tautolog.sim import plan as plans
 from tautolog.sim.choices import Seeded
-from tautolog.sim.cluster import add_brokers
+from tautolog.sim.cluster import Cluster
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan
+from tautolog.sim.programs.unsupported import CannotSimulate, MissingExtra, load_compiled
 from tautolog.sim.shrinking import shrink
 from tautolog.sim.world import World
 from tautolog.testing import recording
 from tautolog.testing.forks import RunDied, run_all
 from tautolog.testing.run import Result, Settings, Test, run
-from tautolog.testing.unsupported import CannotSimulate, MissingExtra, load_compiled
 from tautolog.wire.codec import compile_all
 
 FOLDER: Final = ".tautolog"
@@ -177,10 +177,9 @@ class Explorer:
 
 def _load_broker() -> None:
     """Start a broker once. This loads its modules, so that the forked processes have them."""
-    world = World(Seeded(0))
-    add_brokers(world, ["broker"], {})[0].start()
-    world.run_for(1000)
-    world.close()
+    with World(Seeded(0)) as world:
+        Cluster(world, 1).start()
+        world.run_for(1000)
 
 
 def read_plan(path: str) -> Plan:

@@ -4,77 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from typing import Any, Final, Self
 
-from tautolog.sim.machine import Machine, Process, State
-from tautolog.sim.scheduler import MILLISECOND, SECOND
+from tautolog.sim.process import Process, State
+from tautolog.sim.programs.program import Main, Program
+from tautolog.sim.scheduler import SECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
-from tautolog.testing.unsupported import missing_extra
 
-Main = Callable[[], Coroutine[Any, Any, Any]]
-
-RESTART_MS: Final = 1000
-"""The delay before a program starts again after an error."""
 POLL_SECONDS: Final = 0.02
-
-
-def start_soon(process: Process) -> None:
-    """Start a process in its own event. A program cannot start another one while its own event loop is running."""
-    process.world.scheduler.after(0, lambda _: process.start())
-
-
-class Program(Process):
-    """A user's program. After an error it starts again, as under systemd or Kubernetes. After a normal end it does not.
-
-    After a signal it does not start by itself, but `start` starts it again.
-    """
-
-    def __init__(self, machine: Machine, name: str, main: Main) -> None:
-        async def run(_: Process) -> Any:
-            return await main()  # inside of the task, so that an error in the call also ends the program
-
-        super().__init__(machine, name, run)
-        self.has_finished = False
-        self.waiters: list[asyncio.Future[None]] = []
-        """Futures of other programs that wait for the end of this one."""
-        self._is_stopping = self._starts_again = False
-
-    def start(self) -> None:
-        """Start the program, unless it has finished by itself. If it is still stopping, it starts when it has stopped."""
-        if self.state is not State.DOWN:
-            self._starts_again = self._is_stopping
-        elif self._is_stopping or not self.has_finished:
-            self.has_finished = self._is_stopping = self._starts_again = False
-            super().start()
-
-    def signal(self, number: int) -> None:
-        """Send a signal."""
-        if self.state is not State.DOWN:
-            self._is_stopping = True
-            super().signal(number)
-
-    def _ended(self, main: asyncio.Task[Any]) -> None:
-        super()._ended(main)
-        if self._is_stopping or self._error(main) is None:
-            self.has_finished = True
-            while self.waiters:
-                waiter = self.waiters.pop()
-                if not waiter.done():
-                    waiter.set_result(None)
-            if self._starts_again:
-                self.start()
-            return
-        if missing := missing_extra(self._error(main)):  # it would fail in the same way after each start
-            self.world.fail(missing)
-        run = self.runs
-
-        def again(_: None) -> None:
-            if self.runs == run and self.machine.has_power:
-                self.start()
-
-        self.world.scheduler.after(RESTART_MS * MILLISECOND, again)
 
 
 class Host:
@@ -107,7 +46,7 @@ class Host:
             raise RuntimeError(f"host {self.name} already runs a program: use another host for this one")
         process = Program(self._world.machine(self.name), self.name, main)
         self._world.add(process)
-        start_soon(process)
+        process.start_soon()
         self._began()
         return self
 
@@ -148,7 +87,7 @@ class Host:
         process.kill()
         if isinstance(process, Program):
             process.has_finished = False
-        start_soon(process)
+        process.start_soon()
 
     def power_off(self) -> None:
         """Cut the power: unsynced data is lost, and peers get no message. `restart` switches the machine on again."""

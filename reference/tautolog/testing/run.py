@@ -18,13 +18,13 @@ from tautolog.campaign.drawing.watching import Watch
 from tautolog.core.broker import Broker
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import FAULTS, Fault
-from tautolog.sim.machine import NodeFailed, Process
-from tautolog.sim.pinning import pinned, running_loop
+from tautolog.sim.process import NodeFailed, Process
+from tautolog.sim.programs.injector import DEFAULT, Injector
+from tautolog.sim.programs.pinning import pinned, running_loop
+from tautolog.sim.programs.unsupported import CannotSimulate, missing_extra, refuse
 from tautolog.sim.scheduler import SECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
-from tautolog.testing.injector import DEFAULT, Injector
-from tautolog.testing.unsupported import CannotSimulate, missing_extra, refuse
 from tautolog.testing.world import TEST, SimulatedWorld
 from tautolog.wire.codec import compiled
 

@@ -15,16 +15,16 @@ from tautolog.core.topic_partition import TopicPartition
 from tautolog.extras import how_to_install
 from tautolog.history.clients import History, Received
 from tautolog.sim.clients.admin import Admin
-from tautolog.sim.cluster import PORT, add_brokers, all_ready
-from tautolog.sim.machine import State
+from tautolog.sim.cluster import Cluster
+from tautolog.sim.process import State
+from tautolog.sim.programs.injector import Injector
+from tautolog.sim.programs.program import Program
+from tautolog.sim.programs.unsupported import MissingExtra
 from tautolog.sim.scheduler import SECOND
-from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 from tautolog.testing import recording
 from tautolog.testing.brokers import as_text
-from tautolog.testing.hosts import POLL_SECONDS, Host, Program, start_soon
-from tautolog.testing.injector import Injector
-from tautolog.testing.unsupported import MissingExtra
+from tautolog.testing.hosts import POLL_SECONDS, Host
 
 if TYPE_CHECKING:
     from tautolog.testing.redis import Redis
@@ -37,41 +37,20 @@ START_SECONDS: Final = 60
 class Kafka:
     """A Kafka cluster in the simulation. `bootstrap` is the value for `bootstrap_servers`."""
 
-    def __init__(self, world: World, brokers: list[ServerProcess]) -> None:
-        self.brokers = [Host(world, process.name) for process in brokers]
-        self.bootstrap = ",".join(f"{process.host}:{PORT}" for process in brokers)
-        self._world = world
-        self._processes = brokers
+    def __init__(self, cluster: Cluster) -> None:
+        self.brokers = [Host(cluster.world, process.name) for process in cluster.brokers]
+        self.bootstrap = ",".join(f"{host}:{port}" for host, port in cluster.bootstrap)
+        self._world = cluster.world
+        self._cluster = cluster
 
     def leader(self, topic: str, partition: int = 0) -> Host:
         """The broker that leads a partition, according to the latest metadata of any broker."""
-        images = [process.node.metadata for process in self._processes if process.node is not None]
-        latest = max(images, key=lambda metadata: metadata.end_offset, default=None)
-        state = None if latest is None else latest.image.partition(topic, partition)
-        if state is None or state.leader < 1:
-            raise LookupError(f"{topic}-{partition} has no leader")
-        return self.brokers[int(state.leader) - 1]
-
-    def _leading(self, partition: TopicPartition) -> ServerProcess | None:
-        """The leader of a partition, if it runs and has opened the log."""
-        try:
-            process = self._processes[self.brokers.index(self.leader(*partition))]
-        except LookupError:
-            return None
-        return None if process.node is None or process.node.replicas.get(*partition) is None else process
+        return self.brokers[self._cluster.brokers.index(self._cluster.leader(topic, partition))]
 
     @property
     def is_ready(self) -> bool:
         """Whether all brokers serve clients, and each partition has a leader."""
-        return (
-            all(process.is_serving for process in self._processes)
-            and all_ready(self._processes)
-            and all(
-                self._leading(partition)
-                for process in self._processes
-                for partition in process.node.replicas.partitions
-            )
-        )
+        return self._cluster.is_ready()
 
     def history(self) -> History:
         """Begin to record what the clients of aiokafka send and get, on all hosts. `assert_holds` checks the result."""
@@ -84,7 +63,7 @@ class Kafka:
         """The records of these partitions, from the logs of their leaders. No simulated time passes."""
         found = []
         for partition in partitions:
-            process = self._leading(partition)
+            process = self._cluster.serving(*partition)
             if process is None:
                 raise RuntimeError(
                     f"{partition[0]}-{partition[1]} has no leader: call `await world.healed()` before the check"
@@ -98,12 +77,7 @@ class Kafka:
 
     async def create_topic(self, name: str, partitions: int = 1, configs: Mapping[str, object] | None = None) -> None:
         """Create a topic, and wait until it can be used."""
-        bootstrap = [(host.name, PORT) for host in self.brokers]
-        process = self._world.add_client(
-            f"create-{name}",
-            lambda process: Admin(self._world.choices.stream(process.name), bootstrap=bootstrap, client_id="test"),
-            host=TEST,
-        )
+        process = self._cluster.add_client(f"create-{name}", Admin, host=TEST, client_id="test")
         results: list[Any] = []
 
         def create(_: None) -> None:
@@ -166,15 +140,15 @@ class SimulatedWorld:
             "replica.fetch.wait.max.ms": "2000",  # followers without new records send fewer requests
         }
         names = [f"kafka-{number}" for number in range(1, brokers + 1)]
-        processes = add_brokers(self._world, names, defaults | configs, make_broker=self._make_broker)
-        for process in processes:
-            start_soon(process)
-        if not await self.until(lambda: all_ready(processes), START_SECONDS):
+        cluster = Cluster(self._world, names, defaults | configs, make_broker=self._make_broker)
+        for process in cluster.brokers:
+            process.start_soon()
+        if not await self.until(cluster.has_all_brokers, START_SECONDS):
             raise RuntimeError(f"the Kafka cluster was not ready after {START_SECONDS} simulated seconds")
-        cluster = self._kafka = Kafka(self._world, processes)
+        kafka = self._kafka = Kafka(cluster)
         for topic, partitions in (topics or {}).items():
-            await cluster.create_topic(topic, partitions)
-        return cluster
+            await kafka.create_topic(topic, partitions)
+        return kafka
 
     async def redis(self, *, keeps_data: bool = True) -> Redis:
         """Start a Redis server. With `keeps_data=False` it starts empty after each crash."""

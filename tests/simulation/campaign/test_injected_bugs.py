@@ -6,6 +6,7 @@ from support.injected_bugs import brokers, clients, replicas, servers
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
 from tautolog.core.broker import Broker
+from tautolog.core.messages.produce import ProduceRequest
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog_checkers import Outcome
@@ -30,14 +31,22 @@ def test_injected_bug_is_found(monkeypatch, contained, bug):
     assert found & set(bug.anomalies or found), f"found {found or 'nothing'}"
 
 
-def test_simulation_accepts_another_broker_class():
-    class OnlyProduceBroker(Broker):
+def test_simulation_runs_the_broker_class_that_it_is_given():
+    ignored = []
+
+    class DeafToProduce(Broker):
         def receive(self, now, sender, message):
-            if message.key != 0:
+            if isinstance(message.body, ProduceRequest):
+                ignored.append(message)
+            else:
                 super().receive(now, sender, message)
 
-    result = Run(Seeded(1), PROFILES["calm"], Fsync.ALWAYS, make_broker=OnlyProduceBroker).execute()
-    assert "unseen" not in result.verdict.anomalies
+    run = Run(Seeded(1), PROFILES["calm"], Fsync.ALWAYS, make_broker=DeafToProduce)
+    result = run.execute()
+    assert ignored
+    assert set(run.shared.ends.values()) == {0}, "no record has reached a log"
+    assert result.outcome is Outcome.VIOLATED, "requests must not time out in a run without faults"
+    assert "unseen" not in result.verdict.anomalies, "nothing was acknowledged, so nothing is lost"
     assert result.verdict.operations
 
 

@@ -7,20 +7,20 @@ from tautolog.core.node import FailureKind, Peer
 from tautolog.core.partition.fetcher import Fetcher
 from tautolog.core.records.batch import parse
 from tautolog.core.records.record import build
-from tautolog.experiments.cluster import Cluster, Topic
+from tautolog.experiments.cluster import three_brokers
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Seeded
-from tautolog.sim.cluster import add_brokers, all_ready
+from tautolog.sim.cluster import Cluster, Topic
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.world import World
 
 
 def test_controller_gets_a_successor_while_the_disks_sync_many_files():
     with World(Seeded(1)) as world:
-        brokers = add_brokers(world, ["a", "b", "c"], {}, Fsync.INTERVAL)
-        for broker in brokers:
-            broker.start()
-        assert world.run_for(10_000, lambda: all_ready(brokers))
+        cluster = Cluster(world, ["a", "b", "c"], {}, Fsync.INTERVAL)
+        cluster.start()
+        assert world.now_ms < 10_000
+        brokers = cluster.brokers
         for broker in brokers:
             broker.machine.sync_ns = 100 * MILLISECOND
             for index in range(2000):
@@ -32,11 +32,11 @@ def test_controller_gets_a_successor_while_the_disks_sync_many_files():
 
 
 def test_follower_copies_a_batch_that_needs_six_seconds():
-    with Cluster(1) as cluster:
+    with three_brokers(1) as cluster:
         cluster.start([Topic("big", 1, {})])
         cluster.world.run_for(1000)
         leader = cluster.leader("big", 0)
-        follower = next(broker for broker in cluster.brokers.values() if broker is not leader)
+        follower = next(broker for broker in cluster.brokers if broker is not leader)
         cluster.world.network.link(leader.host, follower.host).bytes_per_second = 150_000
         partition = leader.node.replicas.get("big", 0)
         data = build([(None, bytes(900_000))], timestamp=1, base_offset=0, leader_epoch=partition.leader_epoch)
@@ -52,13 +52,13 @@ def test_fetch_is_given_up_after_the_socket_timeout(configured, silent_ms, monke
 
     def noted(fetcher, outcome):
         if fetcher._node_id == follower.node.node_id:
-            times.append((cluster.now_ms, getattr(outcome, "kind", None)))
+            times.append((cluster.world.now_ms, getattr(outcome, "kind", None)))
         fetched(fetcher, outcome)
 
-    with Cluster(1, {"replica.socket.timeout.ms": configured} if configured else {}) as cluster:
+    with three_brokers(1, {"replica.socket.timeout.ms": configured} if configured else {}) as cluster:
         cluster.start([Topic("orders", 1, {})])
         leader = cluster.leader("orders", 0)
-        follower = next(broker for broker in cluster.brokers.values() if broker is not leader)
+        follower = next(broker for broker in cluster.brokers if broker is not leader)
         monkeypatch.setattr(Fetcher, "_fetched", noted)
         cluster.world.run_for(2000)
         leader.pause()
@@ -73,10 +73,10 @@ def test_large_forwarded_requests_leave_the_heartbeats_alone():
         send = broker.node.channel.send
         broker.node.after(0, lambda: send(19, (7, 7), body, outcomes.append, client=Peer(7, "/10.1.2.3")))
 
-    with Cluster(1, {"broker.session.timeout.ms": "3000", "broker.heartbeat.interval.ms": "500"}) as cluster:
+    with three_brokers(1, {"broker.session.timeout.ms": "3000", "broker.heartbeat.interval.ms": "500"}) as cluster:
         cluster.start([])
-        broker, outcomes = cluster.brokers[1], []
-        image = cluster._controller.node.image
+        broker, outcomes = cluster.brokers[0], []
+        image = cluster.processes[0].node.image
         forward(17)
         cluster.world.run_for(1000)
         assert [outcome.kind for outcome in outcomes] == [FailureKind.TOO_LARGE]
@@ -87,7 +87,7 @@ def test_large_forwarded_requests_leave_the_heartbeats_alone():
 
 def test_voter_without_a_majority_warns_but_not_at_each_election():
     with World(Seeded(1)) as world:
-        alone, *_ = add_brokers(world, ["a", "b", "c"], {})
+        alone, *_ = Cluster(world, ["a", "b", "c"]).brokers
         lines = []
         alone.report = lambda level, text: lines.append((level, text))
         alone.start()

@@ -7,10 +7,10 @@ import pytest
 from support.traces import failures
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
-from tautolog.campaign.steps import after_each_step
 from tautolog.core.broker import Broker
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Seeded
+from tautolog.sim.steps import after_each_step
 from tautolog_checkers import Outcome
 
 PROFILE = PROFILES["mixed-groups"]

@@ -19,7 +19,7 @@ from hypothesis.stateful import (
 
 from support.sim_lab import BROKER, Lab
 from tautolog.sim.clients.consumer import Committed, Committing
-from tautolog.sim.machine import State
+from tautolog.sim.process import State
 
 PARTITIONS = 2
 FAULTS = [

@@ -1,7 +1,6 @@
 """A consumer group behaves like the model `groups`. Without a protection it does not."""
 
 from itertools import count
-from types import SimpleNamespace
 
 import pytest
 
@@ -30,7 +29,7 @@ class Group:
         """Add a member, and return it when it has the partition or 2 seconds are over."""
         host = f"member-{len(self.members) + 1}"
         member = self.lab.consumer(host, group_id="g", heartbeat_interval_ms=300, **options)
-        member.on_step = lambda node: self.traces.observe_member(SimpleNamespace(client=node))
+        member.on_step = self.traces.observe_member
         member.act(lambda now: member.node.subscribe(now, ["orders"]))
         self.members.append(member)
         self.run(2000, lambda: PLACE in member.node.positions and member.node.positions[PLACE].next_offset == 1)

@@ -6,9 +6,9 @@ from support.sim_lab import BROKER, Lab
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.consumer import Revoked, Trouble
-from tautolog.sim.cluster import add_brokers, all_ready
+from tautolog.sim.cluster import Cluster
 from tautolog.sim.faults import FAULTS, Fault, apply
-from tautolog.sim.machine import State
+from tautolog.sim.process import State
 from tautolog.sim.world import World
 
 PRODUCER = "producer-1"
@@ -401,10 +401,10 @@ def test_misdirected_write_is_never_read_as_a_record(lab):
 @covers("remove-voter")
 def test_removed_voter_is_known_to_all_controllers():
     world = World(Seeded(1))
-    brokers = add_brokers(world, ["a", "b", "c"], {})
-    for broker in brokers:
-        broker.start()
-    assert world.run_for(60_000, lambda: all_ready(brokers))
+    cluster = Cluster(world, ["a", "b", "c"], {})
+    cluster.start()
+    assert world.now_ms < 60_000
+    brokers = cluster.brokers
     apply(world, Fault(0, "remove-voter", ("b",)))
     world.run_for(2000)
     assert [broker.node.quorum.voters.ids for broker in brokers] == [[1, 3]] * 3

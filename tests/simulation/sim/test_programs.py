@@ -15,7 +15,7 @@ from aiokafka.errors import KafkaError
 
 from support.sim_lab import BROKER, Lab
 from tautolog.sim.choices import Seeded
-from tautolog.sim.pinning import pinned
+from tautolog.sim.programs.pinning import pinned
 from tautolog.sim.world import World
 
 ORDERS = 40

@@ -260,7 +260,8 @@ def test_missing_extra_is_one_sentence(failure, tmp_path, place):
 
     async def test(world):
         sys.modules.update(fakeredis=None, aiokafka=None)  # the run has a process of its own
-        sys.modules.pop("tautolog.testing.redis")
+        sys.modules.pop("tautolog.testing.redis", None)
+        sys.modules.pop("tautolog.sim.programs.redis")
         if place == "program":
             world.host("service").run(import_worker)
             await asyncio.sleep(10)

@@ -16,8 +16,8 @@ from support.extremes import values
 from tautolog.core.errors import ProtocolError
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Seeded
-from tautolog.sim.cluster import PORT, add_brokers, all_ready
-from tautolog.sim.machine import NodeFailed
+from tautolog.sim.cluster import PORT, Cluster
+from tautolog.sim.process import NodeFailed
 from tautolog.sim.world import World
 
 DAY_MS = 86_400_000
@@ -125,9 +125,9 @@ class Lab:
         self.edit = lambda body, version: body
         """Returns the request to send instead of each request of a conversation."""
         self.world = World(Seeded(self.random.getrandbits(32)))
-        names = [f"broker-{number}" for number in range(1, brokers + 1)]
         fsync = self.random.choice((Fsync.ALWAYS, Fsync.NEVER))
-        self.brokers = add_brokers(self.world, names, SETTINGS | (settings or {}), fsync)
+        self.cluster = Cluster(self.world, brokers, SETTINGS | (settings or {}), fsync)
+        self.brokers = self.cluster.brokers
         self.client = self.world.add_application("client", lambda _: asyncio.Event().wait())
         for process in self.world.processes.values():
             clock = process.machine.clock
@@ -162,7 +162,7 @@ class Lab:
     def ready(self):
         """Wait until all brokers serve clients. Return whether they do."""
         return any(
-            self.run(3000, lambda: all(one.is_serving for one in self.brokers) and all_ready(self.brokers))
+            self.run(3000, lambda: all(one.is_serving for one in self.brokers) and self.cluster.has_all_brokers())
             for _ in range(10)
         )
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from support.cluster_world import ClusterWorld
-from tautolog.campaign.invariants import BrokenInvariant
 from tautolog.campaign.step_invariants import only_owners_commit
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
@@ -19,6 +18,7 @@ from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.ports import StorageError
 from tautolog.core.protections import Protection
 from tautolog.core.records.record import build
+from tautolog.sim.steps import BrokenInvariant
 
 
 @pytest.fixture

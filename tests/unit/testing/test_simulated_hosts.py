@@ -12,7 +12,7 @@ import pytest
 
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import Fault, apply
-from tautolog.sim.pinning import pinned
+from tautolog.sim.programs.pinning import pinned
 from tautolog.sim.world import World
 from tautolog.testing.hosts import Host
 

@@ -8,12 +8,12 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.campaign.steps import after_each_step
 from tautolog.core.broker import Broker
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.sim.network import Connection, Pipe
+from tautolog.sim.steps import after_each_step
 from tautolog.sim.world import World
 
 METADATA: Final = "metadata"

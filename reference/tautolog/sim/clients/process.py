@@ -13,7 +13,8 @@ from typing import Any, cast
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.node import Reply, Request, Send
 from tautolog.sim.clients.link import Address, Hangup, Lost
-from tautolog.sim.machine import Machine, NodeFailed, Process, State
+from tautolog.sim.machine import Machine
+from tautolog.sim.process import NodeFailed, Process, State
 from tautolog.wire.codec import decode_response, encode_request
 
 PRODUCE, API_VERSIONS = 0, 18
@@ -71,7 +72,7 @@ class _Connection(asyncio.Protocol):
         expected = next(iter(self._asked), None)
         if correlation_id != expected:
             error = InvariantBroken(f"it answered request {correlation_id} when request {expected} was next")
-            self._process.world.fail(NodeFailed(self.address.host, error))
+            self._process.site.fail(NodeFailed(self.address.host, error))
             return
         key, version = self._asked.pop(correlation_id)
         if key == API_VERSIONS and version and int.from_bytes(frame[4:6], "big") == UNSUPPORTED_VERSION:
@@ -126,7 +127,7 @@ class ClientProcess(Process):
 
     def _raised(self, _: Any, context: dict[str, Any]) -> None:
         error = context.get("exception") or RuntimeError(context["message"])
-        self.world.fail(NodeFailed(self.name, error))
+        self.site.fail(NodeFailed(self.name, error))
 
     def _step(self, action: Callable[..., Any], *arguments: Any) -> None:
         now = self.instant()

@@ -10,12 +10,12 @@ import pytest
 from properties.core import test_cluster_faults
 from support import cluster_world
 from support.traces import validated
-from tautolog.campaign.invariants import BrokenInvariant
 from tautolog.core.broker import Broker
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.ports import StorageError
 from tautolog.core.protections import Protection
 from tautolog.refinement.traces import Traces
+from tautolog.sim.steps import BrokenInvariant
 
 
 def traced(monkeypatch, seed, *without):

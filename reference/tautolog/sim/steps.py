@@ -5,8 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from tautolog.core.errors import InvariantBroken
+
 STEPS: Final = ("start", "receive", "wake", "durable", "answered", "disconnected", "leave", "stop")
 """The methods of a node that are its steps (`tautolog.net.node.ServedNode`)."""
+
+
+class BrokenInvariant(InvariantBroken):
+    """An invariant does not hold. `node_id` is the broker that shows it. A broker never contains this exception."""
+
+    def __init__(self, node_id: int, text: str) -> None:
+        super().__init__(text)
+        self.node_id = node_id
 
 
 def after_each_step(broker: Any, observe: Callable[[Any], None]) -> None:

@@ -23,12 +23,12 @@ from typing import Any, Final, NoReturn
 
 from tautolog.extras import how_to_install
 from tautolog.sim.loop import SimLoop
-from tautolog.sim.pinning import replace_everywhere, running_loop
+from tautolog.sim.programs.pinning import replace_everywhere, running_loop
 from tautolog.sim.world import World
 
 INSTEAD: Final = "test it with the fixture `kafka` or `kafka_cluster`, which runs real brokers over TCP"
 """The second half of each sentence."""
-_LIBRARIES: Final = ("aiokafka", "tautolog.testing.redis")
+_LIBRARIES: Final = ("aiokafka", "tautolog.sim.programs.redis")
 """Modules that `pinned` must find. The runs also start faster if they are loaded."""
 _COMPILED: Final = {
     "confluent_kafka": ("Producer", "Consumer", "AdminClient", "_ProducerImpl", "_ConsumerImpl", "_AdminClientImpl"),
