@@ -134,8 +134,12 @@ class Lifecycle:
             self._runtime.storage.replace(PATH, json.dumps({"epoch": self.epoch}).encode())
         except StorageError as error:
             self._runtime.report("warning", f"{PATH} cannot be written: {error}")
-        waits = Protection.KIP_380_BROKER_GENERATION not in self._runtime.without
-        self._metadata.when(self.epoch + 1 if waits else 0, self._caught_up)
+        # The broker epoch is the offset of the registration. In older metadata, this broker may lead in an epoch whose records it
+        # has lost in a crash (KIP-380).
+        end_offset = self.epoch + 1
+        if Protection.KIP_380_BROKER_GENERATION in self._runtime.without:
+            end_offset = 0
+        self._metadata.when(end_offset, self._caught_up)
 
     def _caught_up(self) -> None:
         if not self._published:

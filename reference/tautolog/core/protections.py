@@ -2,6 +2,13 @@
 
 The names are the same as in the models (`tautolog_spec.fixes`), which describe the bugs. A real broker always has
 all protections.
+
+The code is written as if there were no switches. Each switch is added to it as one statement of this form, without `else`:
+
+    if Protection.QUORUM_UP_TO_DATE_VOTE in self.without:
+        up_to_date = True
+
+Skip these statements when you read: the rest is the whole correct algorithm. A test holds all switches to this form.
 """
 
 from __future__ import annotations

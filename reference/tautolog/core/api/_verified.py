@@ -1,4 +1,8 @@
-"""Waits until the transaction coordinator has confirmed the transactions of a Produce request (KIP-890)."""
+"""Waits until the transaction coordinator has confirmed the transactions of a Produce request (KIP-890).
+
+A batch can arrive after the marker of its transaction. It would then open a transaction in the log that no coordinator ever ends, and
+consumers with `read_committed` would stop there for ever.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,9 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
     batches = _transactional(broker, request)
     found = dict(batches)
     adds = request.version >= _ADDS_SINCE
-    if not found or (not adds and Protection.KIP_890_VERIFICATION in broker.without):
+    if Protection.KIP_890_VERIFICATION in broker.without and not adds:
+        found = {}
+    if not found:
         then({})
         return
     body = request.body

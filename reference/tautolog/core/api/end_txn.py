@@ -29,11 +29,14 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         answer = EndTxnResponse(0, error, identity.producer_id, identity.epoch)
         broker.transactions.journal.reply([body.transactional_id], request.token, answer)
 
+    new_epoch = request.version >= _NEW_EPOCH_SINCE
+    if Protection.KIP_890_EPOCH_BUMP in broker.without:
+        new_epoch = False
     broker.transactions.end(
         body.transactional_id,
         body.producer_id,
         body.producer_epoch,
         commit=body.committed,
-        new_epoch=request.version >= _NEW_EPOCH_SINCE and Protection.KIP_890_EPOCH_BUMP not in broker.without,
+        new_epoch=new_epoch,
         then=ended,
     )

@@ -144,7 +144,10 @@ class Brokers:
         clean = known is not None and body.previous_broker_epoch == known.epoch
         if known is not None and not clean:
             self._runtime.reached.add(Situation.UNCLEAN_SHUTDOWN)
-        lost = () if clean or Protection.KIP_966_UNCLEAN_SHUTDOWN in controller.without else (body.broker_id,)
+        # After a crash the broker may lack records that it had acknowledged, so its replicas are no longer eligible (KIP-966).
+        lost = () if clean else (body.broker_id,)
+        if Protection.KIP_966_UNCLEAN_SHUTDOWN in controller.without:
+            lost = ()
         moved = [] if known is None else self._moved_away(body.broker_id, lost=lost)
         refusal = self._write([record], moved)
         if refusal:

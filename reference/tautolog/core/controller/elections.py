@@ -52,6 +52,7 @@ def elect(
     model, the two kinds of clean elections are `elect_leader` and `elect_leader_from_elr`.
     """
     targets = list(partition.replicas if replicas is None else replicas)
+    # Even the last member leaves the ISR. Otherwise it would lead again after a crash, with whatever its disk has kept.
     members = [node for node in (partition.isr if isr is None else isr) if node in targets]
     if not members and Protection.KIP_966_LAST_REPLICA_STANDING in rules.without:
         members = partition.isr[:1]
@@ -62,6 +63,7 @@ def elect(
     leader = next((node for node in targets if node in elr and rules.active(node)), NO_LEADER)
     if leader != NO_LEADER:
         return Outcome(leader, [leader], _eligible(partition, [leader], targets, rules, lost), partition.recovering)
+    # No live replica is known to have all committed records. The last leader had them all, unless its crash has taken some.
     last = partition.last_known_elr
     if not members and not elr and len(last) == 1 and last[0] in targets and rules.active(last[0]):
         return Outcome(last[0], last, [], recovering=True)

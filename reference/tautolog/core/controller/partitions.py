@@ -30,6 +30,7 @@ from tautolog.core.messages.alter_partition import (
     AlterPartitionResponse,
     AlterPartitionResponsePartitionData,
     AlterPartitionResponseTopicData,
+    BrokerState,
 )
 from tautolog.core.metadata.image import Partition, Topic
 from tautolog.core.metadata.records import NO_LEADER, PartitionChangeRecord
@@ -151,30 +152,39 @@ class Partitions:
 
     def _refusal(self, partition: Partition, sender: int, data: AlterPartitionRequestPartitionData) -> ErrorCode:
         """Return the error if a proposal is refused (`alter_partition` in the model)."""
-        without = self._controller.without
         if data.leader_epoch > partition.leader_epoch or data.partition_epoch > partition.partition_epoch:
             return ErrorCode.NOT_CONTROLLER  # the leader knows newer metadata than this controller
         if data.leader_epoch < partition.leader_epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
         if sender != partition.leader:
             return ErrorCode.INVALID_REQUEST
-        if data.partition_epoch < partition.partition_epoch and Protection.ALTER_PARTITION_EPOCH not in without:
+        # A late request could bring back a replica that has left the ISR since, and that the leader no longer waits for (KIP-497).
+        outdated = data.partition_epoch < partition.partition_epoch
+        if Protection.ALTER_PARTITION_EPOCH in self._controller.without:
+            outdated = False
+        if outdated:
             self._controller.runtime.reached.add(Situation.OUTDATED_ISR)
             return ErrorCode.INVALID_UPDATE_VERSION
         members = data.new_isr_with_epochs
         ids = {member.broker_id for member in members}
         if sender not in ids or len(ids) < len(members) or not ids.issubset(partition.replicas):
             return ErrorCode.INVALID_REQUEST
-        for member in members:
-            broker = self._controller.image.brokers.get(member.broker_id)
-            joins = member.broker_id not in partition.isr  # a leader that shuts down stays in the ISR of its successor
-            if joins and Protection.KIP_841_FENCED_JOIN not in without and (broker is None or not broker.active):
-                return ErrorCode.INELIGIBLE_REPLICA
-            if Protection.KIP_903_BROKER_EPOCH not in without and (
-                broker is None or member.broker_epoch not in {-1, broker.epoch}
-            ):
-                return ErrorCode.INELIGIBLE_REPLICA
-        return ErrorCode.NONE
+        eligible = all(self._may_be_in_sync(partition, member) for member in members)
+        return ErrorCode.NONE if eligible else ErrorCode.INELIGIBLE_REPLICA
+
+    def _may_be_in_sync(self, partition: Partition, member: BrokerState) -> bool:
+        """Check a proposed member against what the leader may not know yet."""
+        broker = self._controller.image.brokers.get(member.broker_id)
+        # A fenced broker must not join, because it could be elected (KIP-841). But a leader that shuts down stays in the ISR of its
+        # successor.
+        present = member.broker_id in partition.isr or (broker is not None and broker.active)
+        # A broker that has restarted since the leader saw it catch up may have an empty disk now (KIP-903).
+        same_process = broker is not None and member.broker_epoch in {-1, broker.epoch}
+        if Protection.KIP_841_FENCED_JOIN in self._controller.without:
+            present = True
+        if Protection.KIP_903_BROKER_EPOCH in self._controller.without:
+            same_process = True
+        return present and same_process
 
     # elections
 

@@ -54,17 +54,16 @@ class ExclusiveGroup(EpochGroup):
     def may_commit(self, member_id: str, epoch: int, partitions: Iterable[TopicIdPartition]) -> bool:
         """Return whether a member may commit offsets of these partitions (`accepted` in the model).
 
-        It must have had them since the epoch in its request, or since an earlier one.
+        It must have had them since the epoch in its request, or since an earlier one. Then no other member can have committed in
+        between. The member epoch alone does not show this: a member can lose a partition and keep its epoch, and it can get a new
+        epoch while a good commit is on its way (KIP-1251).
         """
         if Protection.MEMBER_EPOCH_FENCE in self.without:
             return True
-        current = self.assignments[member_id]
         if Protection.KIP_1251_ASSIGNMENT_EPOCH in self.without:
-            return epoch == current.epoch
-        return 0 <= epoch <= current.epoch and all(
-            current.assigned.get(partition, current.revoking.get(partition, epoch + 1)) <= epoch
-            for partition in partitions
-        )
+            return epoch == self.assignments[member_id].epoch
+        current = self.assignments[member_id]
+        return 0 <= epoch <= current.epoch and all(_has_had(current, partition, epoch) for partition in partitions)
 
     # -- changes
 
@@ -91,13 +90,10 @@ class ExclusiveGroup(EpochGroup):
         has: Mapping[TopicIdPartition, int] = {} if new is None else {**new.assigned, **new.revoking}
         self.in_use.update(dict.fromkeys(has, member_id))
         if before is not None:
-            released = (*before.assigned, *before.revoking)
-            if Protection.KAFKA_16147_PARTITION_EPOCH not in self.without:
-                released = tuple(partition for partition in released if partition not in has)
-            elif new is not None:
-                released = tuple(
-                    partition for partition in released if partition not in has or partition in before.revoking
-                )
+            # A partition that was being revoked is not always free now: a new target may have given it back to this member.
+            released = [partition for partition in (*before.assigned, *before.revoking) if partition not in has]
+            if Protection.KAFKA_16147_PARTITION_EPOCH in self.without:
+                released += before.revoking
             for partition in released:
                 self.in_use.pop(partition, None)
 
@@ -112,7 +108,7 @@ class ExclusiveGroup(EpochGroup):
         if current.state is MemberState.STABLE and current.epoch == self.assignment_epoch:
             return
         if current.revoking and _owns_some(owned, current.revoking):
-            return
+            return  # it may still process these partitions, so nobody else can get them yet
         new = self._next(member_id, current, self.targets.get(member_id, frozenset()), owned)
         if new != current:
             self.set_assignment(member_id, new)
@@ -126,9 +122,10 @@ class ExclusiveGroup(EpochGroup):
     ) -> Assignment:
         kept = {partition: epoch for partition, epoch in current.assigned.items() if partition in target}
         lost = {partition: epoch for partition, epoch in current.assigned.items() if partition not in target}
-        if lost and _owns_some(owned, lost):  # `request_revocation` in the model
+        if lost and _owns_some(owned, lost):
+            # The member keeps its epoch until it has revoked, and may commit its last offsets (`request_revocation` in the model).
             return Assignment(current.epoch, current.epoch, MemberState.UNREVOKED_PARTITIONS, kept, lost)
-        # `advance_member_epoch` in the model
+        # It gets the new epoch and the free part of its target. The rest follows when it is released (`advance_member_epoch`).
         free = {
             partition: self.assignment_epoch
             for partition in sorted(target - kept.keys())
@@ -144,9 +141,15 @@ class ExclusiveGroup(EpochGroup):
         return any(self._free(partition, member_id) for partition in missing)
 
     def _free(self, partition: TopicIdPartition, member_id: str) -> bool:
-        return (
-            self.in_use.get(partition, member_id) == member_id or Protection.KIP_848_WITHHOLD_UNRELEASED in self.without
-        )
+        if Protection.KIP_848_WITHHOLD_UNRELEASED in self.without:
+            return True
+        return self.in_use.get(partition, member_id) == member_id
+
+
+def _has_had(current: Assignment, partition: TopicIdPartition, epoch: int) -> bool:
+    """Whether a member got a partition in this epoch or before, and has not revoked it since."""
+    since = current.assigned.get(partition, current.revoking.get(partition))
+    return since is not None and since <= epoch
 
 
 def _owns_some(owned: AbstractSet[TopicIdPartition] | None, partitions: Mapping[TopicIdPartition, int]) -> bool:

@@ -66,6 +66,8 @@ class ExclusiveSteps(HeartbeatSteps[G]):
         if member_id not in group.members:
             raise Refused(ErrorCode.UNKNOWN_MEMBER_ID, f"Member {member_id} is not in the group.")
         current = group.assignments[member_id]
+        # The answer with the new epoch may have been lost. The epoch before is harmless only if the member owns nothing that it
+        # no longer has. With any other epoch it may be processing partitions of others, so it must drop all and join again.
         repeated = (
             body.member_epoch == current.previous_epoch and owned is not None and owned <= current.assigned.keys()
         )
@@ -77,7 +79,7 @@ class ExclusiveSteps(HeartbeatSteps[G]):
     def replace(group: G, old_id: str, new_id: str, *, classic: bool) -> None:
         """A static member is back with a new id and gets its partitions.
 
-        If both processes use the new protocol, the old one must have left.
+        If both processes use the new protocol, the old one must have left, because both would process the same partitions.
         """
         current, target = group.assignments[old_id], group.targets.get(old_id, frozenset())
         if current.epoch != LEFT_FOR_A_MOMENT and not classic and group.members[old_id].classic is None:

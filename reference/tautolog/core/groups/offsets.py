@@ -142,14 +142,21 @@ class Offsets:
     def _check_generation(
         self, group: ClassicGroup, generation: int, member_id: str, instance_id: str | None
     ) -> ErrorCode:
+        """Refuse the commit of a former owner of the partitions, which would overwrite the offsets of the present one.
+
+        A rebalance shows in the generation. A static member that was replaced has the same generation, but another member id.
+        """
         if Protection.STATIC_MEMBER_FENCE in self._runtime.without and instance_id in group.static:
             member_id = group.static[instance_id]
+        if Protection.GROUP_GENERATION_FENCE in self._runtime.without:
+            generation = group.generation
         error = group.check_member(member_id, instance_id)
         if error:
             return error
-        if generation != group.generation and Protection.GROUP_GENERATION_FENCE not in self._runtime.without:
+        if generation != group.generation:
             self._runtime.reached.add(Situation.OLD_GENERATION)
             return ErrorCode.ILLEGAL_GENERATION
+        # While the members join, they may still commit what they have processed. After that, the owners are open until the sync.
         if group.state is GroupState.COMPLETING_REBALANCE:
             return ErrorCode.REBALANCE_IN_PROGRESS
         member = group.members[member_id]
@@ -332,17 +339,21 @@ class Offsets:
         The time starts at the end of the last generation. It starts at the commit if the group never had members or
         no longer reads the topic. Offsets do not expire during a rebalance, or while a transaction replaces them.
         """
-        from_commit = Protection.KIP_211_ACTIVE_GROUP_OFFSETS in self._runtime.without
-        if not from_commit and not group.offsets_can_expire():
+        if Protection.KIP_211_ACTIVE_GROUP_OFFSETS in self._runtime.without:
+            return self._overdue(group, positions, None)
+        if not group.offsets_can_expire():
             return []
-        since_ms = None if from_commit else group.unused_since_ms()
+        # Nobody commits in a quiet partition, so its offset can be old although a member still needs it.
+        overdue = self._overdue(group, positions, group.unused_since_ms())
+        return [(topic, index) for topic, index in overdue if not group.is_subscribed(topic)]
+
+    def _overdue(self, group: Group, positions: list[TopicPartition], since_ms: int | None) -> list[TopicPartition]:
         retention_ms = self._config.get_int("offsets.retention.minutes") * 60_000
         now_ms = self._runtime.now.wall_ms
         return [
             (topic, partition)
             for topic, partition in positions
             if now_ms >= _end_of(group.offsets[topic][partition], since_ms, retention_ms)
-            and (from_commit or not group.is_subscribed(topic))
             and OffsetKey(group.group_id, topic, partition) not in self.open
         ]
 

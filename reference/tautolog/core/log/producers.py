@@ -116,7 +116,7 @@ class ProducerStates:
     def check(self, batch: Batch) -> ErrorCode | ProducerBatch:
         """Check a batch of a client. Return NONE, an error, or the batch in the log that it repeats."""
         known = self.producers.get(batch.producer_id)
-        if known is None:
+        if known is None:  # its state may have expired, so any sequence number can be right (see `partition.refused`)
             return ErrorCode.INVALID_PRODUCER_EPOCH if batch.producer_epoch < -1 else ErrorCode.NONE
         first, last = batch.base_sequence, batch.last_sequence
         if batch.producer_epoch == known.epoch:
@@ -125,9 +125,9 @@ class ProducerStates:
                     return entry
             if first != known.last_sequence + 1 & MAX_SEQUENCE and known.epoch != -1:
                 return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-        elif batch.producer_epoch < known.epoch:
+        elif batch.producer_epoch < known.epoch:  # its producer was replaced, or has given this batch up
             return ErrorCode.INVALID_PRODUCER_EPOCH
-        elif first != 0 and known.epoch != -1:
+        elif first != 0 and known.epoch != -1:  # each epoch counts from 0, so an earlier batch is missing
             return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
         if known.current_txn_first_offset >= 0 and not batch.is_transactional:
             return ErrorCode.INVALID_TXN_STATE
@@ -149,9 +149,14 @@ class ProducerStates:
             return ErrorCode.INVALID_PRODUCER_EPOCH
         if 0 <= marker.coordinator_epoch < known.coordinator_epoch:
             return ErrorCode.TRANSACTION_COORDINATOR_FENCED
-        if new_epoch and epoch == known.epoch and Protection.KIP_1228_MARKER_EPOCH not in without:
-            is_open = known.current_txn_first_offset >= 0 or Protection.KAFKA_19999_MARKER_AGAIN in without
-            return ErrorCode.INVALID_PRODUCER_EPOCH if is_open else ErrorCode.NONE
+        if Protection.KIP_1228_MARKER_EPOCH in without:
+            return None
+        if new_epoch and epoch == known.epoch:
+            # The marker brings the epoch of the next transaction, so this log has it already. If that transaction is open, a second
+            # copy would end it (KIP-1228). Otherwise the answer was lost, and the coordinator asks until it succeeds (KAFKA-19999).
+            if Protection.KAFKA_19999_MARKER_AGAIN in without:
+                return ErrorCode.INVALID_PRODUCER_EPOCH
+            return ErrorCode.INVALID_PRODUCER_EPOCH if known.current_txn_first_offset >= 0 else ErrorCode.NONE
         return None
 
     def observe(self, batch: Batch, buffer: Buffer) -> None:

@@ -73,6 +73,7 @@ class Fetcher:
         self._changed: dict[tuple[bytes, int], None] = {}
         self._forgotten: dict[tuple[bytes, int], None] = {}
         self._trusted: set[tuple[bytes, int]] = set()
+        """The partitions whose logs are not compared with the leader's. It is empty unless a protection is switched off."""
         self._asked: dict[tuple[bytes, int], tuple[int, int]] = {}
         """The leader epoch and the offset of the last request for each partition."""
         self._failing: set[tuple[bytes, int]] = set()
@@ -94,6 +95,8 @@ class Fetcher:
         """Start to copy a partition. `compares` says that the logs may be different, so the leader must compare them."""
         key = partition.topic_id, partition.index
         self._trusted.discard(key)
+        if Protection.KIP_101_TRUNCATE_BY_EPOCH in self._runtime.without:
+            compares = False
         if not compares:
             self._trusted.add(key)
         self._partitions[key] = partition
@@ -158,7 +161,6 @@ class Fetcher:
         """Return the position in each partition that has changed."""
         topics: dict[bytes, FetchTopic] = {}
         limit = self._config.get_int("replica.fetch.max.bytes")
-        compares = Protection.KIP_101_TRUNCATE_BY_EPOCH not in self._runtime.without
         for key in self._changed:
             topic_id, index = key
             partition = self._partitions[key]
@@ -171,9 +173,7 @@ class Fetcher:
                 index,
                 partition.leader_epoch,
                 log.end_offset,
-                log.epochs.epoch_at(log.end_offset - 1)
-                if compares and key not in self._trusted and log.end_offset
-                else -1,
+                log.epochs.epoch_at(log.end_offset - 1) if key not in self._trusted and log.end_offset else -1,
                 log.start_offset,
                 limit,
             )
@@ -222,6 +222,9 @@ class Fetcher:
             if self._stuck:
                 self._stuck.pop(key, None)
             if data.diverging_epoch.epoch >= 0:
+                # The leader names the last epoch that both logs may have. They differ behind its earlier end, and the next fetch
+                # compares again, because this log may lack that epoch (KIP-279). The own high watermark would be the wrong place to
+                # cut: it is one fetch behind the leader's, so committed records would go (KIP-101).
                 _, own_end = partition.log.end_offset_for_epoch(data.diverging_epoch.epoch)
                 if Protection.KIP_279_EPOCH_LOOKUP in self._runtime.without:
                     own_end = partition.log.end_offset

@@ -213,6 +213,7 @@ class Followers:
             return failed(wanted.partition, ErrorCode.UNKNOWN_TOPIC_ID)
         refused = partition.check_follower(session.node_id, wanted)
         if refused is not None:
+            # The offset of a follower whose log differs does not count, because its records are not those of this log.
             if Protection.KAFKA_13141_DIVERGING_FETCH in self._runtime.without and not refused.error_code:
                 self._acknowledged(session, partition, wanted.fetch_offset)
             session.forget(partition)

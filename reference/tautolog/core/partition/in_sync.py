@@ -67,24 +67,34 @@ class InSync:
             del self.progress[node_id]
 
     def fences(self, error: ErrorCode) -> bool:
-        """Whether a follower of another leader epoch is refused with this error."""
-        older = error is ErrorCode.FENCED_LEADER_EPOCH
-        fix = Protection.KIP_320_FENCED_HIGH_WATERMARK if older else Protection.KIP_320_FENCED_TRUNCATION
-        return fix not in self._without
+        """Whether a follower of another leader epoch is refused with this error. It always is (KIP-320).
+
+        One of an older epoch may still truncate for an epoch in between, so its position must not count for a commit. One of a newer
+        epoch would compare its log with one that this broker may still truncate.
+        """
+        if Protection.KIP_320_FENCED_HIGH_WATERMARK in self._without and error is ErrorCode.FENCED_LEADER_EPOCH:
+            return False
+        if Protection.KIP_320_FENCED_TRUNCATION in self._without and error is ErrorCode.UNKNOWN_LEADER_EPOCH:  # noqa: SIM103  # a switch
+            return False
+        return True
 
     @property
     def maximal(self) -> list[int]:
-        """All members that the controller knows or may already have accepted."""
-        if self.proposal is None or Protection.ISR_MAXIMALITY in self._without:
+        """All members that the controller knows or may already have accepted. It can elect any of them, so a commit needs them all."""
+        if self.proposal is None:
+            return list(self.isr)
+        if Protection.ISR_MAXIMALITY in self._without:
             return list(self.isr)
         return list(dict.fromkeys([*self.isr, *self.proposal]))
 
     def committed(self, log_end: int, min_isr: int) -> int:
         """Return the offset below which each member has all records, or -1 if nothing can be committed."""
-        if len(self.isr) < min(min_isr, len(self.replicas)) and (
-            Protection.KIP_966_HIGH_WATERMARK_MIN_ISR not in self._without
-        ):
-            return -1
+        if len(self.isr) < min(min_isr, len(self.replicas)):
+            if Protection.KIP_966_HIGH_WATERMARK_MIN_ISR in self._without:
+                return self.committed(log_end, 0)
+            return (
+                -1
+            )  # also with acks=1, because the eligible replicas outside the ISR must keep having all committed records
         offset = log_end
         for node_id in self.maximal:
             if node_id != self._node_id:
@@ -101,17 +111,21 @@ class InSync:
             return
         if offset >= log_end:
             known.caught_up_ms = now_ms
-        elif offset >= known.leader_end:
+        elif (
+            offset >= known.leader_end
+        ):  # under a steady load it never reaches the end, but it has all that its last fetch saw
             known.caught_up_ms = known.fetched_ms
         known.end_offset, known.fetched_ms, known.leader_end = offset, now_ms, log_end
 
     def may_join(self, node_id: int, high_watermark: int) -> bool:
         """Return whether a follower has all committed records and all records of earlier epochs."""
         known = self.progress.get(node_id)
-        least = high_watermark
-        if Protection.ISR_AFTER_EPOCH_START not in self._without:
-            least = max(least, self.epoch_start)
-        return node_id not in self.isr and self.proposal is None and known is not None and known.end_offset >= least
+        if node_id in self.isr or self.proposal is not None or known is None:
+            return False
+        if Protection.ISR_AFTER_EPOCH_START in self._without:
+            return known.end_offset >= high_watermark
+        # The high watermark of a new leader may be behind that of the last one, so any record of an earlier epoch may be committed.
+        return known.end_offset >= max(high_watermark, self.epoch_start)
 
     def lagging(self, log_end: int, now_ms: int, lag_ms: int) -> Iterator[int]:
         """Yield the members that have not caught up for `lag_ms`. A member with all records does not lag."""

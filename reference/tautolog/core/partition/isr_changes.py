@@ -80,6 +80,7 @@ class IsrChanges:
         state = partition.in_sync
         if state is not None and state.may_join(node_id, partition.high_watermark):
             broker = self._metadata.image.brokers.get(node_id)
+            # After a restart, a fetch from before it says nothing about the records that the broker still has (KIP-903).
             if broker is not None and broker.active and broker.epoch == state.progress[node_id].broker_epoch:
                 self._propose(partition, [*state.isr, node_id])
 
@@ -146,7 +147,7 @@ class IsrChanges:
             data = states.get(key)
             if data is not None and not data.error_code:
                 self._take(partition, data)
-            else:
+            else:  # the proposal stays and counts, because a copy of the request may still be accepted
                 self._runtime.after(RETRY_MS, partial(self._again, partition, partition_epoch))
         if self._proposed:
             self._busy = True

@@ -163,9 +163,8 @@ class Partition:
     def update(self, state: image.Partition, now: Instant, without: frozenset[Protection]) -> None:
         """Apply the state of this partition in the committed metadata (`learn_partition_record` in the model)."""
         if state.partition_epoch <= self.partition_epoch:
-            if (
-                state.partition_epoch == self.partition_epoch
-            ):  # the answer to a proposal came first, but it has no replicas
+            # The answer to a proposal may have brought this state first, but it has no replicas.
+            if state.partition_epoch == self.partition_epoch:
                 self.replicas = state.replicas
                 if self.in_sync is not None:
                     self.in_sync.place(state.replicas)
@@ -199,7 +198,8 @@ class Partition:
     def _step_down(self) -> None:
         """A new leader epoch has started.
 
-        Answer the requests that wait for a commit in the old one, and the waiting fetches.
+        Answer the requests that wait for a commit in the old one, and the waiting fetches. They cannot go on waiting, because another
+        leader may put other records at their offsets.
         """
         awaited, self._awaited, self._flushed = self._awaited + self._flushed, deque(), deque()
         self._uncommitted.clear()
@@ -342,6 +342,7 @@ class Partition:
             answer = failed(self.index, ErrorCode.OFFSET_OUT_OF_RANGE)
             answer.log_start_offset = log.start_offset
             return answer
+        # An epoch has one leader. So if this log has the follower's last record in the same epoch, both are equal up to there.
         if wanted.last_fetched_epoch >= 0 and offset > log.start_offset:
             epoch, end = log.end_offset_for_epoch(wanted.last_fetched_epoch)
             if epoch != wanted.last_fetched_epoch or end < offset:

@@ -78,8 +78,10 @@ class Replication:
                 self._followers.expect(partition)
                 self._isr_changes.look(partition)
         elif self._copied.get(partition) != wanted:
-            same_leader = self._copied.get(partition, (-1, -1))[0] == partition.leader
-            compares = not same_leader or Protection.KAFKA_7164_TRUNCATE_EACH_EPOCH not in self._runtime.without
+            # Also with the same leader: it may have followed another one in an epoch between, and truncated its log (KAFKA-7164).
+            compares = True
+            if Protection.KAFKA_7164_TRUNCATE_EACH_EPOCH in self._runtime.without:
+                compares = self._copied.get(partition, (-1, -1))[0] != partition.leader
             self._stop_copying(partition)
             self._copied[partition] = wanted
             self._fetcher(partition.leader).follow(partition, compares=compares)

@@ -14,6 +14,7 @@ from typing import Final, cast
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import api_keys
+from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.messages.vote import (
     NodeEndpoint,
     VoteRequest,
@@ -133,7 +134,7 @@ class Election:
 
     @property
     def granted(self) -> frozenset[int]:
-        """The voters that have voted for this one."""
+        """The voters that have granted the request of this round."""
         return frozenset(self._granted)
 
 
@@ -147,19 +148,32 @@ def answer_vote(member: Member, body: VoteRequest, *, gave_up: bool) -> VoteResp
     if len(body.topics) != 1 or body.topics[0].topic_name != TOPIC or len(body.topics[0].partitions) != 1:
         return VoteResponse(ErrorCode.INVALID_REQUEST)
     data = body.topics[0].partitions[0]
-    own = member.directory_id
-    if Protection.QUORUM_VOTER_DIRECTORY_ID not in member.without and (
-        body.voter_id not in {NOBODY, member.node_id} or data.voter_directory_id not in {bytes(16), own}
-    ):
+
+    # A node with a new disk has forgotten its votes and its records, so it must not answer for the voter that it was (KIP-853).
+    addressed = body.voter_id in {NOBODY, member.node_id} and data.voter_directory_id in {
+        ZERO_UUID,
+        member.directory_id,
+    }
+    if Protection.QUORUM_VOTER_DIRECTORY_ID in member.without:
+        addressed = True
+    if not addressed:
         return _vote(member, ErrorCode.INVALID_VOTER_KEY, granted=False)
     if data.replica_epoch < member.epoch:
         return _vote(member, ErrorCode.FENCED_LEADER_EPOCH, granted=False)
+
+    # A committed record is on a majority, and a leader needs the votes of a majority, so one voter is in both. It refuses a
+    # candidate whose log ends before its own, and therefore each leader has all committed records (Raft, section 5.4.1). The epoch
+    # counts before the length, because a long log may end in records of an old leader that were never committed.
     log = member.log
     up_to_date = (data.last_offset_epoch, data.last_offset) >= (log.last_epoch, log.end_offset)
     if Protection.QUORUM_UP_TO_DATE_VOTE in member.without:
         up_to_date = True
+
+    # A voter that still has a leader refuses the pre-vote, so a node that was only cut off cannot end a working epoch (KIP-996).
     if data.pre_vote:
         return _vote(member, ErrorCode.NONE, granted=gave_up and up_to_date)
+
+    # One vote in an epoch means at most one leader in it. The same candidate gets the vote again, because its answer may be lost.
     election = member.election
     candidate = data.replica_id, data.replica_directory_id
     free = election.voted_id == NOBODY and election.leader_id == NOBODY

@@ -130,6 +130,11 @@ class Follower:
             max_bytes=member.timing.fetch_max_bytes,
             topics=[FetchTopic(TOPIC, TOPIC_ID, [wanted])],
         )
+        after = (
+            Durable.METADATA
+        )  # the leader counts the fetch offset for a commit, so a power cut must not take these records
+        if Protection.QUORUM_FLUSH_BEFORE_FETCH in member.without:
+            after = Durable.NOTHING
         self._runtime.call(
             address,
             CHANNEL,
@@ -137,7 +142,7 @@ class Follower:
             body,
             partial(self._fetched, node_id, (log.end_offset, log.last_epoch)),
             timeout_ms=member.timing.request_timeout_ms + wait_ms,
-            after=Durable.NOTHING if Protection.QUORUM_FLUSH_BEFORE_FETCH in member.without else Durable.METADATA,
+            after=after,
             progress=partial(self._receiving, node_id),
         )
 
@@ -217,11 +222,14 @@ class Follower:
             self._fetch_snapshot(snapshot, bytearray())
             return False
         if data.diverging_epoch.epoch >= 0:
+            # That epoch may end earlier in either log, and the records behind the earlier end differ. If this log lacks the epoch,
+            # more may differ, and the next fetch finds it.
             _, own_end = log.end_of_epoch(data.diverging_epoch.epoch)
             self._truncate(min(own_end, data.diverging_epoch.end_offset))
             return True
         if data.records:
             log.append_fetched(data.records)
+        # The leader has compared the logs, so this one is a prefix of its own. It may have committed more than it has sent.
         self._member.advance_high_watermark(min(data.high_watermark, log.end_offset))
         return True
 

@@ -98,7 +98,7 @@ class Leader:
         self.active = False
 
     def start(self) -> None:
-        """Append the first record of the epoch and inform the voters."""
+        """Append the first record of the epoch, without which no earlier record could be committed, and inform the voters."""
         member = self._member
         records = [leader_change(member.node_id, member.voters.ids, list(self._granted))]
         if member.log.voters.latest_offset < 0 and member.voters.complete:
@@ -142,14 +142,13 @@ class Leader:
     def _commit(self) -> None:
         """Commit the records that a majority of the voters has."""
         member = self._member
-        voters = member.voters
-        ends = [self._end_of(voter) for voter in voters]
-        if member.node_id not in voters and Protection.QUORUM_REMOVED_LEADER_NOT_COUNTED in member.without:
-            ends = [*sorted(ends)[1:], self.durable_end]
-        offset = sorted(ends, reverse=True)[voters.majority - 1]
-        if offset <= member.high_watermark:
-            return
-        if offset <= self._epoch_start and Protection.QUORUM_COMMIT_OWN_EPOCH not in member.without:
+        offset = self._end_of_majority()
+        # A majority does not make a record of an earlier epoch safe: a voter with a later epoch at that offset could still be
+        # elected, and would replace it (Raft, figure 8). That voter cannot win when the majority also has a record of this epoch.
+        has_own_record = offset > self._epoch_start
+        if Protection.QUORUM_COMMIT_OWN_EPOCH in member.without:
+            has_own_record = True
+        if offset <= member.high_watermark or not has_own_record:
             return
         member.advance_high_watermark(offset)
         if self._left:
@@ -158,12 +157,24 @@ class Leader:
         for waiting in list(self._waiting):
             self._answer(waiting)
 
+    def _end_of_majority(self) -> int:
+        """The offset below which a majority of the voters has all records on disk.
+
+        A leader that has removed itself leads until this change is committed. Its log does not count, because it has no vote in the
+        next election.
+        """
+        member = self._member
+        ends = sorted(map(self._end_of, member.voters), reverse=True)
+        if Protection.QUORUM_REMOVED_LEADER_NOT_COUNTED in member.without and member.node_id not in member.voters:
+            ends = sorted([*ends[:-1], self.durable_end], reverse=True)
+        return ends[member.voters.majority - 1]
+
     def _end_of(self, voter: Voter) -> int:
         if voter.voter_id == self._member.node_id:
             return self.durable_end
         known = self.progress.get(voter.voter_id)
         if known is None or not self._member.voters.has(voter.voter_id, known.directory_id):
-            return -1
+            return -1  # the records of a node with another disk are not those of the voter
         return known.end_offset
 
     # answering fetches
@@ -178,6 +189,7 @@ class Leader:
         elsewhere = self._divergence(wanted)
         if elsewhere is not None:
             return elsewhere
+        # Only now does the fetch offset count for a commit, because the follower's records are known to be those of this log.
         self._note(body.replica_state.replica_id, wanted)
         waiting = _Waiting(token, wanted)
         if self._has_news(wanted) or body.max_wait_ms <= 0:
@@ -201,12 +213,14 @@ class Leader:
             or (offset == log.start_offset and epoch != log.snapshot.epoch)
         ):
             return fetched(self._member, PartitionData(snapshot_id=SnapshotId(*log.snapshot)))
-        end_epoch, end_offset = log.last_epoch, log.end_offset
-        if offset and Protection.QUORUM_LAST_FETCHED_EPOCH not in self._member.without:
-            end_epoch, end_offset = log.end_of_epoch(epoch)
-            if end_epoch != epoch or end_offset < offset:
-                return fetched(self._member, PartitionData(diverging_epoch=EpochEndOffset(end_epoch, end_offset)))
-        elif offset > end_offset:
+        if offset == 0:  # an empty log cannot differ
+            return None
+        if Protection.QUORUM_LAST_FETCHED_EPOCH in self._member.without:
+            epoch = log.last_epoch
+        # The offset alone says nothing: the follower may have records of a former leader that were never committed. But an epoch has
+        # one leader, so if this log has the follower's last record in the same epoch, both are equal up to there (Raft, section 5.3).
+        end_epoch, end_offset = log.end_of_epoch(epoch)
+        if end_epoch != epoch or end_offset < offset:
             return fetched(self._member, PartitionData(diverging_epoch=EpochEndOffset(end_epoch, end_offset)))
         return None
 

@@ -155,13 +155,17 @@ class Member(ABC):
         Answers that depend on them are sent after the next sync. The leader of a known epoch is not written, because the next request
         would wait for that sync. A voter that restarts finds the leader again, and its vote prevents a second one in the same epoch.
         """
-        before = self.election
-        changed = election._replace(leader_id=before.leader_id) != before
-        if Protection.QUORUM_NO_EPOCH_RESUME in self.without:
-            changed = election != before
-        if changed and Protection.QUORUM_VOTE_PERSISTED not in self.without:
+        if self._must_persist(election):
             state.save(self.runtime.storage, election)
         self.election = election
+
+    def _must_persist(self, election: ElectionState) -> bool:
+        """Whether the epoch or the vote changes. A voter that forgot them in a crash could vote for a second leader of the epoch."""
+        if Protection.QUORUM_VOTE_PERSISTED in self.without:
+            return False
+        if Protection.QUORUM_NO_EPOCH_RESUME in self.without:
+            return election != self.election
+        return election._replace(leader_id=self.election.leader_id) != self.election
 
     def enter(self, epoch: int, leader_id: int = NOBODY) -> None:
         """Enter this epoch with this leader. A vote in the same epoch stays."""

@@ -114,7 +114,10 @@ class Quorum(Member):
         self._restore(content)
         if Protection.QUORUM_NO_EPOCH_RESUME in self.without and saved.leader_id == self.node_id:
             self.become_leader([self.node_id])
-        elif self.is_voter and len(self.voters) == 1:
+            return
+        # A former leader never continues its epoch. The crash may have taken records that a follower has already fetched, and new
+        # ones would get the same epoch and offset, which no comparison of logs could tell apart (KAFKA-10527).
+        if self.is_voter and len(self.voters) == 1:
             self.start_election()
         else:
             leader_id = NOBODY if self.election.leader_id == self.node_id else self.election.leader_id
@@ -219,15 +222,16 @@ class Quorum(Member):
 
     def become_candidate(self) -> None:
         """Enter the next epoch and vote for itself."""
-        epoch = self.epoch + 1
+        # Its own vote is stored like any other, or it could give a second one to a rival. Grants of an earlier round do not count,
+        # because these voters are still free in the new epoch.
+        vote = ElectionState(self.epoch + 1, NOBODY, self.node_id, self.directory_id)
         granted: frozenset[int] = frozenset()
+        if Protection.QUORUM_VOTE_FOR_ITSELF in self.without:
+            vote = ElectionState(vote.epoch)
         if Protection.QUORUM_COUNT_VOTES_OF_EPOCH in self.without and isinstance(self.role, Election):
             granted = self.role.granted
         try:
-            if Protection.QUORUM_VOTE_FOR_ITSELF in self.without:
-                self.save(ElectionState(epoch))
-            else:
-                self.save(ElectionState(epoch, NOBODY, self.node_id, self.directory_id))
+            self.save(vote)
         except StorageFull as error:
             if len(self.voters) == 1:
                 raise

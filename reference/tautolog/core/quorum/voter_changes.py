@@ -67,13 +67,17 @@ def _other_cluster(quorum: Quorum, cluster_id: str | None) -> Refused:
 
 
 def _change(quorum: Quorum, voters: Voters) -> Refused:
-    leader = quorum.leader  # it has committed a record of its epoch
+    # Two sets that differ in one voter have a common voter in any two of their majorities. After two changes they may not. The
+    # other change may be one of a former leader that this log lacks; after a commit in this epoch, a log with it cannot be elected.
+    leader = quorum.leader  # None until it has committed a record of its epoch
     if Protection.QUORUM_CHANGE_AFTER_OWN_COMMIT in quorum.without and isinstance(quorum.role, Leader):
         leader = quorum.role
     if leader is None:
         return ErrorCode.NOT_CONTROLLER, None
     pending = quorum.log.voters.latest_offset >= quorum.high_watermark
-    if pending and Protection.QUORUM_ONE_CHANGE_AT_A_TIME not in quorum.without:
+    if Protection.QUORUM_ONE_CHANGE_AT_A_TIME in quorum.without:
+        pending = False
+    if pending:
         return ErrorCode.REQUEST_TIMED_OUT, "Another change of the voters is not committed yet."
     leader.change_voters(voters)
     return DONE

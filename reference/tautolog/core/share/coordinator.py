@@ -120,6 +120,8 @@ class ShareCoordinator:
             return ErrorCode.FENCED_LEADER_EPOCH
         if Protection.KAFKA_17796_READ_FENCES in self._runtime.without:
             return state
+        # The epoch is stored before the answer. A late write of the former leader would otherwise confirm an acknowledgement that
+        # the new leader has not read, and it would deliver the record again (KAFKA-17796).
         state = state._replace(leader_epoch=leader_epoch)
         return self._write(key, state) or state
 

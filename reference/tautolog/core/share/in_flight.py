@@ -171,8 +171,8 @@ class RunTable:
     An index is a sorted list of pairs: a label, and the first offset of a run. Change a run only between `withdraw` and `enter`.
     """
 
-    def __init__(self, *, free_while_written: bool) -> None:
-        self._free_while_written = free_while_written
+    def __init__(self, without: frozenset[Protection]) -> None:
+        self._without = without
         self.runs: list[Run] = []
         self.finished = 0
         """The number of finished records."""
@@ -186,8 +186,13 @@ class RunTable:
         self._changed: list[int] = []  # the first offsets of the runs that may be equal to a neighbour
 
     def is_free(self, run: Run) -> bool:
-        """Whether a member can acquire these records: no acknowledgement of them is being stored."""
-        return run.state is RecordState.AVAILABLE and (not run.write or self._free_while_written)
+        """Whether a member can acquire these records: no acknowledgement of them is being stored.
+
+        If such a write fails, the records go back to the member that had them.
+        """
+        if run.write and Protection.KAFKA_18084_ACQUIRE_WHEN_SETTLED in self._without:
+            return run.state is RecordState.AVAILABLE
+        return run.state is RecordState.AVAILABLE and not run.write
 
     def _entries(self, run: Run) -> Iterator[tuple[Index, int | str]]:
         if run.lock is not None:
@@ -272,7 +277,7 @@ class InFlight:
         self.limits = limits
         self._without = without
         self.start_offset = self.end_offset = stored.start_offset
-        self._table = RunTable(free_while_written=Protection.KAFKA_18084_ACQUIRE_WHEN_SETTLED in without)
+        self._table = RunTable(without)
         self.runs = self._table.runs
         """All records in flight, in the order of their offsets, without gaps."""
         self._writes = 0
@@ -407,8 +412,10 @@ class InFlight:
         return self._changes(self._table.find(self._table.by_write, self._writes, self._writes))
 
     def _has(self, member_id: str, run: Run) -> bool:
-        anybody = Protection.SHARE_ACKNOWLEDGED_BY_HOLDER in self._without
-        return run.lock is not None and (run.lock.member_id == member_id or anybody)
+        """Whether this member holds the lock. After its own has expired, another member may be processing the records."""
+        if Protection.SHARE_ACKNOWLEDGED_BY_HOLDER in self._without:
+            return run.lock is not None
+        return run.lock is not None and run.lock.member_id == member_id
 
     def _take(self, run: Run, answer: Answer) -> None:
         """Change the state at once, and remember the lock."""
@@ -419,15 +426,17 @@ class InFlight:
 
     def settle(self, number: int, now_ms: int, *, stored: bool) -> None:
         """An acknowledgement is stored, or cannot be stored (`store_write` and `fail_write` in the model)."""
-        limited = Protection.KAFKA_19476_LIMIT_AFTER_TIMEOUT not in self._without
+        limits = self.limits
+        if Protection.KAFKA_19476_LIMIT_AFTER_TIMEOUT in self._without:
+            limits = limits._replace(deliveries=sys.maxsize)
         for run in self._table.changing(self._table.find(self._table.by_write, number, number)):
             before, run.before, run.write = run.before, None, 0
             if stored or before is None:
                 continue
             if before.deadline_ms > now_ms:
                 run.state, run.lock = RecordState.ACQUIRED, before
-            else:
-                run.free(self.limits if limited else self.limits._replace(deliveries=sys.maxsize))
+            else:  # the lock has expired during the write, and this may have been the last delivery
+                run.free(limits)
         self._advance()
 
     def expire(self, now_ms: int) -> Changes:
@@ -435,7 +444,7 @@ class InFlight:
         return self._free(self._table.find(self._table.by_deadline, -sys.maxsize, now_ms))
 
     def end_session(self, member_id: str) -> Changes:
-        """Free all records of a member. Their deliveries count."""
+        """Free all records of a member. Their deliveries count, or a record that crashes each consumer would come for ever."""
         held = self._table.find(self._table.by_member, member_id, member_id)
         if Protection.KAFKA_19972_SESSION_COUNTS in self._without:
             for run in self._table.changing(held):
@@ -487,8 +496,10 @@ class InFlight:
 
     def _advance(self) -> None:
         """Join equal runs, and move the start offset past finished records (`advance_start_offset` in the model)."""
-        early = Protection.KAFKA_19436_START_AFTER_WRITE in self._without
-        passed = list(takewhile(lambda run: run.state in FINISHED and (not run.write or early), self.runs))
+        # A record whose acknowledgement is still being written comes back if the write fails.
+        passed = list(takewhile(lambda run: run.state in FINISHED and not run.write, self.runs))
+        if Protection.KAFKA_19436_START_AFTER_WRITE in self._without:
+            passed = list(takewhile(lambda run: run.state in FINISHED, self.runs))
         if passed:
             self.start_offset = passed[-1].last + 1
             self._table.drop(len(passed))

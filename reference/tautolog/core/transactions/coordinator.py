@@ -149,22 +149,29 @@ class TransactionCoordinator:
         error = self.journal.check(name)
         transaction = self.transactions.get(name)
         if error or (transaction is not None and transaction.state in DECIDED):
+            # A decided transaction must get all its markers first. The client tries again.
             then(Identity(error or ErrorCode.CONCURRENT_TRANSACTIONS))
         elif transaction is None:
             self._with_new_id(then, lambda new_id: self._create(name, timeout_ms, new_id, known_as, then))
         elif known_as[0] != NO_ID and not _is_current(transaction, *known_as):
+            # A producer that was replaced must not take the id back from its successor by recovering from an error (KIP-360).
             then(Identity(ErrorCode.PRODUCER_FENCED))
         elif transaction.state is State.ONGOING:
+            # Nobody knows whether the open transaction is whole, so it is aborted. The client tries again, and gets its epoch then.
             self._fence(transaction)
             then(Identity(ErrorCode.CONCURRENT_TRANSACTIONS))
         elif known_as[0] != NO_ID and known_as != (transaction.producer_id, transaction.epoch):
-            then(Identity(ErrorCode.NONE, transaction.producer_id, transaction.epoch))  # its answer was lost
+            # The producer has its new epoch already, but the answer was lost.
+            then(Identity(ErrorCode.NONE, transaction.producer_id, transaction.epoch))
         elif transaction.exhausted:
             self._with_new_id(then, lambda new_id: self._replace_id(transaction, timeout_ms, new_id, known_as, then))
         else:
+            # The next epoch fences the earlier producer, which may only be paused. It may repeat this request with its old epoch
+            # only if it has asked for the new one itself.
+            following = transaction.raised()
+            if Protection.KIP_98_INIT_PRODUCER_ID_EPOCH in self._runtime.without:
+                following = transaction
             last_epoch = transaction.epoch if known_as[0] != NO_ID else NO_EPOCH
-            same = Protection.KIP_98_INIT_PRODUCER_ID_EPOCH in self._runtime.without
-            following = transaction if same else transaction.raised()
             self._begin(attrs.evolve(following, last_epoch=last_epoch), timeout_ms, then)
 
     def _with_new_id(self, then: Then, action: Callable[[int], None]) -> None:
@@ -211,7 +218,11 @@ class TransactionCoordinator:
         transaction = self.transactions.get(name)
         if transaction is None or transaction.producer_id != producer_id:
             return ErrorCode.INVALID_PRODUCER_ID_MAPPING
-        late = epoch != transaction.epoch and Protection.KIP_890_PRODUCE_EPOCH not in self._runtime.without
+        late = (
+            epoch != transaction.epoch
+        )  # a batch of an ended transaction would otherwise be committed with the next one
+        if Protection.KIP_890_PRODUCE_EPOCH in self._runtime.without:
+            late = False
         if late or epoch > LAST_EPOCH:
             return ErrorCode.PRODUCER_FENCED
         return ErrorCode.CONCURRENT_TRANSACTIONS if transaction.state in DECIDED else transaction
@@ -250,25 +261,31 @@ class TransactionCoordinator:
             return
         state = transaction.state
         ended = state not in {State.EMPTY, State.ONGOING}
-        again = new_epoch and ended and transaction.new_epochs and transaction.repeats(producer_id, epoch)
-        late = epoch != transaction.epoch
-        if state is State.ONGOING and Protection.KAFKA_17754_END_TXN_EPOCH in self._runtime.without:
-            late = False
-        if not again and transaction.producer_id != producer_id:
+        other_epoch = epoch != transaction.epoch
+        if Protection.KAFKA_17754_END_TXN_EPOCH in self._runtime.without and state is State.ONGOING:
+            other_epoch = False
+
+        if new_epoch and ended and transaction.new_epochs and transaction.repeats(producer_id, epoch):
+            # The end has raised the epoch, so the producer whose answer was lost comes with the one before. It is not fenced.
+            then(_repeated_end(transaction, commit=commit))
+        elif transaction.producer_id != producer_id:
             then(Identity(ErrorCode.INVALID_PRODUCER_ID_MAPPING))
-        elif not again and (late or epoch > LAST_EPOCH):
+        elif other_epoch or epoch > LAST_EPOCH:
+            # The sender was replaced, or this is a late copy of an earlier request, which would end the next transaction half
+            # way (KAFKA-17754).
             then(Identity(ErrorCode.PRODUCER_FENCED))
         elif state is State.ONGOING:
             self._decide(transaction, then, commit=commit, new_epoch=new_epoch)
-        elif new_epoch and not again and not commit and state not in DECIDED:
+        elif not new_epoch:
+            # All transactions of this producer have the same epoch. With none open, the request can only repeat the last end.
+            then(_repeated_end(transaction, commit=commit) if ended else Identity(ErrorCode.INVALID_TXN_STATE))
+        elif not commit and state not in DECIDED:
+            # The producer gives up a transaction whose first batch may still be on its way. The new epoch fences that batch.
             empty = attrs.evolve(transaction, state=State.ONGOING, partitions=())
             self._decide(empty, then, commit=False, new_epoch=True)
-        elif state is State.EMPTY or (state in COMMITTED) is not commit or (new_epoch and not again):
-            then(Identity(ErrorCode.INVALID_TXN_STATE))
-        elif state in DECIDED:
-            then(Identity(ErrorCode.CONCURRENT_TRANSACTIONS))
         else:
-            then(Identity(ErrorCode.NONE, transaction.producer_id, transaction.epoch))
+            # No transaction has begun in this epoch: there is nothing to commit, or the one before still waits for its markers.
+            then(Identity(ErrorCode.INVALID_TXN_STATE))
 
     def _decide(self, transaction: Transaction, then: Then, *, commit: bool, new_epoch: bool) -> None:
         """Write the decision to the log. If the epochs of the producer are used up, it gets a new id first."""
@@ -294,6 +311,7 @@ class TransactionCoordinator:
         if error:
             then(Identity(error))
             return
+        # The answer need not wait for the markers: when the decision is committed, each later coordinator carries it out.
         self._write_markers(decided)
         following = decided.completed(now_ms=now_ms)
         then(Identity(ErrorCode.NONE, following.producer_id, following.epoch))
@@ -315,12 +333,18 @@ class TransactionCoordinator:
                 self._timeouts[name].cancel()
                 self._timeouts[name] = self._runtime.after(RETRY_MS, partial(self._fence, transaction))
 
-        fences = Protection.KAFKA_6119_TIMEOUT_EPOCH not in self._runtime.without
-        fenced = attrs.evolve(transaction.raised() if fences else transaction, last_epoch=NO_EPOCH, new_epochs=fences)
+        # The producer does not know of the abort. In the same epoch, its next batches would begin a new transaction, and it
+        # would commit only the second half of its work (KAFKA-6119).
+        fenced = attrs.evolve(transaction.raised(), last_epoch=NO_EPOCH, new_epochs=True)
+        if Protection.KAFKA_6119_TIMEOUT_EPOCH in self._runtime.without:
+            fenced = attrs.evolve(transaction, last_epoch=NO_EPOCH, new_epochs=False)
         self._prepare(fenced, decided, commit=False)
 
     def _write_markers(self, transaction: Transaction) -> None:
-        """Write the end of a transaction into its partitions, when the decision is committed and durable."""
+        """Write the end of a transaction into its partitions, when the decision is committed and durable.
+
+        Before that, the next coordinator might not find the decision, and could abort what some partitions have committed.
+        """
         name = transaction.transactional_id
         partition = self.journal.partition(name)
         if partition is None:
@@ -372,6 +396,15 @@ class TransactionCoordinator:
             if not self.journal.write(name, [(transaction_key(name), None)]):
                 self._remember(name, None)
             yield _WRITE
+
+
+def _repeated_end(transaction: Transaction, *, commit: bool) -> Identity:
+    """Answer an EndTxn for a transaction whose end is already decided."""
+    if (transaction.state in COMMITTED) is not commit:
+        return Identity(ErrorCode.INVALID_TXN_STATE)  # a decision is final, because consumers may have seen its markers
+    if transaction.state in DECIDED:
+        return Identity(ErrorCode.CONCURRENT_TRANSACTIONS)  # the client asks again, until all markers are written
+    return Identity(ErrorCode.NONE, transaction.producer_id, transaction.epoch)
 
 
 def _is_current(transaction: Transaction, producer_id: int, epoch: int) -> bool:

@@ -104,6 +104,7 @@ class Markers:
 
     def _written(self, ending: _Ending, outcome: Outcome) -> None:
         """Note the answer of a leader (`confirm_commit_marker` and `confirm_abort_marker` in the model)."""
+        # A partition that has a later transaction of this producer has ended this one, and would refuse the marker for ever.
         done = {ErrorCode.NONE, ErrorCode.INVALID_PRODUCER_EPOCH}
         if Protection.KAFKA_19999_MARKER_AGAIN in self._runtime.without:
             done = {ErrorCode.NONE}
@@ -112,7 +113,7 @@ class Markers:
                 for answer in topic.partitions:
                     if answer.error_code in done:
                         ending.left.pop((topic.name, answer.partition_index), None)
-                    if answer.error_code == ErrorCode.INVALID_PRODUCER_EPOCH:  # this transaction has ended there
+                    if answer.error_code == ErrorCode.INVALID_PRODUCER_EPOCH:
                         partition = f"{topic.name}-{answer.partition_index}"
                         name = ending.transaction.transactional_id
                         self._runtime.report(

@@ -49,8 +49,9 @@ COMMITTED: Final = (State.PREPARE_COMMIT, State.COMPLETE_COMMIT)
 class Transaction:
     """One transactional id. It never changes: each change is a new object, which is first written to the log.
 
-    With `new_epochs`, each transaction has an epoch of its own (transaction version 2, KIP-890). `last_epoch` is the epoch with which the
-    current producer has asked for its epoch. Then it can ask again. `next_producer_id` replaces the producer id after the transaction, because its epochs are used up.
+    With `new_epochs`, each transaction has an epoch of its own (transaction version 2, KIP-890). `last_epoch` is the epoch that the current
+    producer had before it asked for a new one. It is kept because the answer may be lost, and the producer must not be fenced when it
+    asks again. `next_producer_id` replaces the producer id after the transaction, because its epochs are used up.
     """
 
     transactional_id: str

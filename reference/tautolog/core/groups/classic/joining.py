@@ -208,6 +208,7 @@ class Joining:
         nothing_new = member.protocols == applicant.protocols
         if group.state is GroupState.COMPLETING_REBALANCE and nothing_new:
             return joined(group, member)  # the first answer may have been lost
+        # Only the leader watches the partitions of all subscribed topics, and a new join is its only way to ask for a rebalance.
         if group.state is GroupState.STABLE and nothing_new and member_id != group.leader_id:
             return joined(group, member)
         self._update(group, member, applicant)

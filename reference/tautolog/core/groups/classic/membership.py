@@ -59,10 +59,8 @@ class Membership:
             error = ErrorCode.REBALANCE_IN_PROGRESS  # as in Kafka: clients treat the other error as fatal here
         if error or group is None:
             return sync_refused(error)
-        if body.protocol_type not in {None, group.protocol_type} or body.protocol_name not in {
-            None,
-            group.protocol_name,
-        }:
+        same_type = body.protocol_type in {None, group.protocol_type}
+        if not same_type or body.protocol_name not in {None, group.protocol_name}:
             return sync_refused(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
         if group.state is GroupState.PREPARING_REBALANCE:
             return sync_refused(ErrorCode.REBALANCE_IN_PROGRESS)
@@ -77,7 +75,10 @@ class Membership:
         return self._assign(group, body, Parked(body.group_id, request.token, request.version))
 
     def _assign(self, group: ClassicGroup, body: SyncGroupRequest, parked: Parked) -> SyncGroupResponse | None:
-        """The leader has sent the assignments. They are written to the log before any member gets an answer."""
+        """The leader has sent the assignments.
+
+        They are written to the log before any member gets an answer, because the next coordinator must know this generation.
+        """
         assignments = {given.member_id: bytes(given.assignment) for given in body.assignments}
         key, value = group_key(group.group_id), group_value(group, assignments)
         error = self._journal.write(group.group_id, [(key, value)])

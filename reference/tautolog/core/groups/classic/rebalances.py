@@ -70,7 +70,10 @@ class Rebalances:
             self._gather(group, delay_ms, max(group.rebalance_timeout_ms() - delay_ms, 0))
         elif group.all_joined():
             self.complete_join(group)
-        elif Protection.REBALANCE_TIMEOUT not in self._runtime.without:
+        else:
+            if Protection.REBALANCE_TIMEOUT in self._runtime.without:
+                return
+            # A member whose processing hangs still sends heartbeats, so its session does not end the wait for it (KIP-62).
             self._set_join_timer(group, group.rebalance_timeout_ms())
 
     def complete_if_joined(self, group: ClassicGroup) -> None:
@@ -152,6 +155,7 @@ class Rebalances:
     def _sync_overdue(self, group: ClassicGroup, generation: int) -> None:
         if generation != group.generation or not group.pending_syncs:
             return
+        # These members never learn their assignment, so their partitions would have no consumer.
         for member_id in list(group.pending_syncs):
             self.remove(group, group.members[member_id])
         self.prepare(group)
