@@ -5,6 +5,7 @@ import pytest
 from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tautolog.core.node import FailureKind, Peer
 from tautolog.core.partition.fetcher import Fetcher
+from tautolog.core.quorum.follower import Follower
 from tautolog.core.records.batch import parse
 from tautolog.core.records.record import build
 from tautolog.experiments.cluster import three_brokers
@@ -93,3 +94,20 @@ def test_voter_without_a_majority_warns_but_not_at_each_election():
         alone.start()
         world.run_for(30_000)
         assert [level for level, text in lines if "elections have failed" in text] == ["warning"]
+
+
+def test_refusals_that_arrive_in_parts_do_not_keep_a_resigned_controller_in_office(monkeypatch):
+    def in_parts(follower, node_id, *arguments):
+        follower._receiving(node_id)
+        fetched(follower, node_id, *arguments)
+
+    fetched = Follower._fetched
+    monkeypatch.setattr(Follower, "_fetched", in_parts)
+    with World(Seeded(1)) as world:
+        cluster = Cluster(world, ["a", "b", "c"])
+        cluster.start()
+        quorums = [broker.node.quorum for broker in cluster.brokers]
+        (first,) = (quorum for quorum in quorums if quorum.leader)
+        epoch = first.epoch
+        first.runtime.after(0, first.resign)
+        assert world.run_for(6000, lambda: any(quorum.leader and quorum.epoch > epoch for quorum in quorums))

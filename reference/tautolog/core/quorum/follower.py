@@ -51,6 +51,8 @@ class Follower:
         self._timer: Timer | None = None
         self._asked = 0
         self._left = self._telling = False
+        self._refused = False
+        """Whether the last fetch was answered with an error."""
         self.leader_id = member.election.leader_id
         self.leader_ended = False
         """Whether the leader's address has refused a connection. Then this voter grants pre-votes to others."""
@@ -155,6 +157,10 @@ class Follower:
         address = member.address(node_id)
         if self._left or node_id != self.leader_id or address is None:
             return
+        if (
+            self._refused
+        ):  # a leader that has resigned still answers, and must not postpone the election of the next one
+            return
         self._expect()
         if not self._telling:
             self._telling = True
@@ -180,6 +186,7 @@ class Follower:
             self._failed(node_id, outcome)
             return
         answer = cast("FetchResponse", outcome.message)
+        self._refused = bool(answer.error_code or not answer.responses or answer.responses[0].partitions[0].error_code)
         if answer.error_code or not answer.responses:
             reason = _name(answer.error_code)
             if answer.error_code == ErrorCode.INCONSISTENT_CLUSTER_ID:
