@@ -10,7 +10,6 @@ import re
 import select
 import socket
 import ssl
-import struct
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -21,6 +20,7 @@ from tautolog.client import library as client_library
 from tautolog.client import tunnel
 from tautolog.client.connection import Connection
 from tautolog.client.errors import LOG_WARNING, Failed, InvalidInput, Warn
+from tautolog.client.protocol import Session, name_of_code
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.security.scram import LoginError
 from tautolog.extras import how_to_install
@@ -36,8 +36,6 @@ NEXT_SECONDS: Final = 0.5
 """When an address has not answered after this time, the next one is asked too."""
 ANSWER_SECONDS: Final = 5.0
 """The timeout for the first answer, when all addresses are asked."""
-API_VERSIONS: Final = struct.pack(">ihhih", 10, 18, 0, 1, -1)
-"""An ApiVersions request, version 0. A broker answers it without authentication."""
 TIMEOUT_SECONDS: Final = 10.0
 """The time for retries after a temporary error, such as a missing coordinator."""
 LIMIT_HINT: Final = "it may also have reached a limit of connections"
@@ -189,12 +187,8 @@ class Cluster:
         """Return the message for an error code. `what` is the subject, such as "topic orders"."""
         if code in _PLAIN:
             return f"{what} {_PLAIN[code]} on {self}"
-        try:
-            name = ErrorCode(code).name
-        except ValueError:  # an error code of a newer Kafka
-            name = f"error {code}"
         because = f": {message.rstrip('.')}" if message else ""
-        return f"{self} refused {what}{because} ({name})"
+        return f"{self} refused {what}{because} ({name_of_code(code)})"
 
     def _connect(self, client: Callable[..., Any], config: dict[str, Any]) -> Any:
         from kafka.errors import KafkaConfigurationError, KafkaError
@@ -250,7 +244,7 @@ class Cluster:
                         connection.settimeout(ANSWER_SECONDS)
                         Connection(connection, host, self.security, "tautolog").close()
                         return host, port
-                    connection.sendall(API_VERSIONS)
+                    connection.sendall(Session("tautolog").request(*Session.first_request()))
                 except _CLOSED:
                     check = "check security.protocol and the certificate of this client"
                     refusal = f"{host}:{port} closes the connection; {check}; {LIMIT_HINT}"

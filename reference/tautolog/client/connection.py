@@ -1,24 +1,17 @@
-"""One blocking connection to a broker, with TLS and a login. Its messages are those of `tautolog.wire`."""
+"""One blocking connection to a broker, with TLS and a login. `protocol.Session` writes and reads its messages."""
 
 from __future__ import annotations
 
 import socket
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any
 
 from tautolog.client.errors import InvalidInput
+from tautolog.client.protocol import Api, Session
 from tautolog.core.errors import ProtocolError
 from tautolog.core.messages._base import Message
-from tautolog.core.messages.api_keys import API_VERSIONS
-from tautolog.core.messages.api_versions import ApiVersionsRequest
 from tautolog.net.security.client import ClientSecurity
-from tautolog.wire.codec import decode_response, encode_request
-
-Api = tuple[int, int, int]
-"""An API key, and the lowest and the highest version that the caller can use."""
-
-LARGEST_ANSWER: Final = 1 << 30
-"""The first bytes of another protocol, such as "HTTP", are a larger number."""
+from tautolog.wire.frames import SIZE_BYTES
 
 
 class Connection:
@@ -29,15 +22,14 @@ class Connection:
 
     def __init__(self, connected: socket.socket, host: str, security: ClientSecurity | None, client_id: str) -> None:
         self._socket = connected
-        self._client_id = client_id
+        self._session = Session(client_id)
         self._seconds = connected.gettimeout() or 0.0
-        self._throttled_ms = self._sent = 0
+        self._throttled_ms = 0
         try:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if security is not None and security.tls is not None:
                 self._socket = security.tls.wrap_socket(connected, server_hostname=host)
-            known = self.ask(API_VERSIONS, 0, ApiVersionsRequest())  # TLS 1.3 refuses a certificate only now
-            self._versions = {one.api_key: (one.min_version, one.max_version) for one in known.api_keys}
+            self._session.learn(self.ask(*Session.first_request()))  # TLS 1.3 refuses a certificate only now
             if security is not None:
                 login, answer = security.login(), None
                 with suppress(StopIteration):
@@ -53,26 +45,19 @@ class Connection:
 
     def version(self, api: Api) -> int | None:
         """Return the highest version that the caller and the broker know, or None."""
-        key, lowest, highest = api
-        first, last = self._versions.get(key, (0, -1))
-        return min(highest, last) if max(lowest, first) <= min(highest, last) else None
+        return self._session.version(api)
 
     def ask(self, key: int, version: int, body: Message) -> Any:
         """Send a request and return its answer. After an `OSError` or a `ProtocolError`, the connection cannot be used."""
-        self._sent += 1
         try:
-            frame = b"".join(encode_request(key, version, self._sent, self._client_id, body))
+            frame = self._session.request(key, version, body)
         except ProtocolError as error:  # a name is too long, or it is no UTF-8
             raise InvalidInput(str(error)) from None
         # a broker that throttles a client answers at once, and then does not read for that time
         self._socket.settimeout(self._seconds + (self._throttled_ms + getattr(body, "max_wait_ms", 0)) / 1000)
         self._socket.sendall(frame)
-        size = int.from_bytes(receive(self._socket, 4))
-        if size > LARGEST_ANSWER:
-            raise ProtocolError("the answer is not in Kafka's protocol")
-        number, answer = decode_response(key, version, receive(self._socket, size))
-        if number != self._sent:
-            raise ProtocolError("the answer belongs to another request")
+        size = self._session.answer_size(receive(self._socket, SIZE_BYTES))
+        answer = self._session.answer(receive(self._socket, size))
         self._throttled_ms = max(0, getattr(answer, "throttle_time_ms", 0))
         return answer
 

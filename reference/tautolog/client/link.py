@@ -11,12 +11,11 @@ from contextlib import closing, contextmanager
 from typing import Any, Final
 
 from tautolog.client.cluster import BROKEN, Cluster
-from tautolog.client.connection import Api
 from tautolog.client.errors import Failed
+from tautolog.client.protocol import METADATA, Api
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 
-METADATA: Final = 3, 4, 12
 ANSWER_MS: Final = 5000
 CHANGE_MS: Final = 30_000
 """The timeout for a request that may wait for the controller."""
@@ -117,7 +116,7 @@ class Link:
             version = self._connections[node_id].version(api)
             if version is None:
                 raise Unsupported(f"{broker} is too old for {type(body).__name__}")
-            return self._connections[node_id].ask(api[0], version, body)
+            return self._connections[node_id].ask(api.key, version, body)
         except BROKEN as error:
             self._drop(node_id)
             if reused and node_id != FIRST and not isinstance(error, TimeoutError):

@@ -25,10 +25,12 @@ from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import ABOUT, ID, OMITTED, ORIGINAL, DeadLetter
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link
+from tautolog.client.protocol import LATEST, Api
 from tautolog.client.reading import groups, partitions
 from tautolog.client.reading.fetching import PARTITION_BYTES, Fetched, Fetcher
 from tautolog.client.records import Outgoing
 from tautolog.client.sending import Sender
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.core.records.codecs import MOST_BYTES
 from tautolog.core.topic_partition import TopicPartition
@@ -39,7 +41,7 @@ REDRIVEN: Final = "tautolog.redriven"
 """The header that marks a redriven message: its value is the place of the dead letter."""
 DIGEST: Final = f"{ABOUT}sha256"
 """A stub has the hash of the key and the value of its message."""
-DESCRIBE_CONFIGS: Final = 32, 1, 4
+DESCRIBE_CONFIGS: Final = Api(api_keys.DESCRIBE_CONFIGS, 1, 4)
 GROUP: Final = 32
 """The resource type of the configs of a group."""
 WINDOW: Final = 500
@@ -147,7 +149,7 @@ class Sources:
 
     def _read_end(self, partition: TopicPartition) -> int:
         leader = {partition: self._topic(partition[0]).leaders[partition]}
-        end = partitions.offsets(self._link, leader, partitions.LATEST, committed=True).get(partition)
+        end = partitions.offsets(self._link, leader, LATEST, committed=True).get(partition)
         if end is None:
             raise Failed(f"the leader of {partition[0]}:{partition[1]} does not answer")
         return end

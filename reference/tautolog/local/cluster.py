@@ -12,6 +12,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
+from tautolog.client import batches
 from tautolog.core.configs.broker import REPLICATION_FACTORS, BrokerConfig
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
@@ -31,7 +32,6 @@ from tautolog.net.calls import Calls
 from tautolog.net.directory import fresh_id
 from tautolog.net.node import Fsync
 from tautolog.net.run import Options
-from tautolog.wire import fetched
 
 FETCH: Final = (1, (4, 12))
 LIST_OFFSETS: Final = (2, (5, 7))
@@ -214,7 +214,7 @@ class Cluster:
             return now and [now[0] if start < now[0] else end, []]
         following, rows = start, []
         try:
-            for batch, visible in fetched.batches(data):
+            for batch, visible in batches.headers(data):
                 following = batch.next_offset
                 for record in batch_records(data.records, batch) if visible else ():
                     if start <= record.offset < end:

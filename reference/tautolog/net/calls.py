@@ -27,10 +27,11 @@ from tautolog.core.node import Answer, Call, Failure, FailureKind, Outcome
 from tautolog.core.security.scram import LoginError
 from tautolog.net.envelopes import unwrap, wrap
 from tautolog.net.node import Say
-from tautolog.net.security.client import ClientSecurity, Requests
+from tautolog.net.security.client import ClientSecurity
 from tautolog.net.security.tls import explain
 from tautolog.wire.codec import decode_response, encode_request
 from tautolog.wire.frames import MAX_FRAME, SIZE_BYTES, split
+from tautolog.wire.sasl import Requests
 
 LARGEST_ANSWER: Final = 0x4000_0000
 LARGEST_FORWARDED: Final = 16 << 20

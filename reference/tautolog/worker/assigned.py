@@ -6,10 +6,10 @@ import asyncio
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING
 
 from aiokafka import TopicPartition
 
+from tautolog.worker.handler_task import HandlerTask
 from tautolog.worker.keys import KeyOrder
 from tautolog.worker.message import Message, Record, names
 from tautolog.worker.offsets import Offsets
@@ -17,9 +17,6 @@ from tautolog.worker.retries import FIRST_RUN, Pending, resumed
 from tautolog.worker.store import DeadLetter, Form, Known, Note, Partition, Progress, Revocable, Running
 from tautolog.worker.store.resume import MARK
 from tautolog.worker.subscription import Subscription
-
-if TYPE_CHECKING:
-    from tautolog.worker.runners import Runner
 
 MAX_SPAN = 100_000
 """The maximum number of messages after the first unfinished one. The worker must remember which of them are finished."""
@@ -40,7 +37,7 @@ class Job:
     """
 
     __slots__ = ("key", "messages", "partition", "runner", "together")
-    runner: Runner
+    runner: HandlerTask
 
     def __init__(self, partition: Assigned, key: bytes | None, messages: list[Message]) -> None:
         self.partition = partition

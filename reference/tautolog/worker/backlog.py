@@ -14,23 +14,19 @@ import zlib
 from collections import deque
 from collections.abc import Iterable, Iterator
 from struct import Struct
-from struct import error as struct_error
 from typing import Any, NamedTuple
 
 from aiokafka import TopicPartition
 
+from tautolog.client import batches
+from tautolog.client.batches import CHECKED_FROM, OLD_CHECKED_FROM
 from tautolog.core.records.batch import (
     COMPRESSION_MASK,
-    CONTROL,
-    HEADER,
     HEADER_SIZE,
     LOG_APPEND_TIME,
     MAGIC,
-    TRANSACTIONAL,
-    parse,
 )
-from tautolog.core.records.batch import OVERHEAD as PREFIX_BYTES
-from tautolog.core.records.codecs import MOST_BYTES, plain
+from tautolog.core.records.codecs import MOST_BYTES
 from tautolog.core.records.crc32c import crc32c
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.varint import read_unsigned, read_varint
@@ -39,11 +35,8 @@ from tautolog.worker.message import Message
 BATCH_BYTES, MESSAGE_BYTES, HEADER_BYTES = 300, 600, 160
 """About the memory that Python needs for a waiting batch, for a message with its job, and for a header, without their content."""
 
-_START = Struct(">qiIb")  # all formats: offset, length, a checksum or the leader epoch, magic
-_CHECKED_FROM = 21
-_RECORDS_AT = HEADER_SIZE - _CHECKED_FROM
+_RECORDS_AT = HEADER_SIZE - CHECKED_FROM
 _FIELDS = Struct(">hiqq14xi")  # from the attributes to the number of records
-_INT, _LONG = Struct(">i"), Struct(">q")
 
 
 class DamagedError(Exception):
@@ -94,35 +87,21 @@ class Backlog:
 
     def add(self, records: memoryview, aborted: Iterable[Any]) -> None:
         """Add the whole batches of an answer, except markers and `aborted` transactions. Raises `DamagedError`."""
-        beginning = sorted(((one.first_offset, one.producer_id) for one in aborted), reverse=True)
-        aborting: set[int] = set()
-        at, size = 0, len(records)
-        while size - at >= _START.size:
-            offset, length, checksum, magic = _START.unpack_from(records, at)
-            stop = at + PREFIX_BYTES + length
-            if not 0 <= magic <= MAGIC or stop - at < (HEADER_SIZE if magic == MAGIC else _START.size + 1):
-                raise DamagedError("its header is invalid")
-            if stop > size:
-                break  # the broker has cut the answer here
-            if magic == MAGIC:
-                _, _, epoch, _, checksum, attributes, delta, _, _, producer, *_ = HEADER.unpack_from(records, at)
-                body, end = bytes(records[at + _CHECKED_FROM : stop]), offset + delta + 1
-                right = crc32c(body) == checksum
-                while beginning and beginning[-1][0] < end:
-                    aborting.add(beginning.pop()[1])
-                if attributes & CONTROL:
-                    aborting.discard(producer)
-                if attributes & CONTROL or (attributes & TRANSACTIONAL and producer in aborting):
-                    body = b""
-            else:
-                body, end, epoch = bytes(records[at + _START.size - 1 : stop]), offset + 1, -1
-                right = zlib.crc32(body) == checksum
-            if not right:
-                raise DamagedError("its checksum is wrong")
-            if end > self.position:
-                self._append(Batch(self.position, end, body, magic, offset))
-                self.epoch = epoch
-            at = stop
+        try:
+            for start, stop, magic, offset, end, epoch, checksum, visible in batches.split(records, aborted):
+                if magic == MAGIC:
+                    body = bytes(records[start + CHECKED_FROM : stop])
+                    right = crc32c(body) == checksum
+                else:
+                    body = bytes(records[start + OLD_CHECKED_FROM : stop])
+                    right = zlib.crc32(body) == checksum
+                if not right:
+                    raise DamagedError("its checksum is wrong")
+                if end > self.position:
+                    self._append(Batch(self.position, end, body if visible else b"", magic, offset))
+                    self.epoch = epoch
+        except RecordsError:
+            raise DamagedError("its header is invalid") from None
 
     def skip_to(self, offset: int) -> None:
         """Continue at a later offset, after the waiting batches."""
@@ -179,8 +158,7 @@ class Backlog:
         return self._records(batch) if batch.magic == MAGIC else self._old_records(batch)
 
     def _expand(self, offset: int, compression: int, body: bytes) -> bytes:
-        buffer = HEADER.pack(offset, HEADER_SIZE - PREFIX_BYTES + len(body), 0, MAGIC, 0, compression, *[0] * 7) + body
-        expanded = bytes(memoryview(plain(buffer, parse(buffer))[0])[HEADER_SIZE:])
+        expanded = batches.expand(offset, compression, body)
         self.open_bytes += len(expanded)
         return expanded
 
@@ -250,45 +228,8 @@ class Backlog:
         return tuple(headers)
 
     def _old_records(self, batch: Batch) -> Iterator[tuple[Message, int]]:
-        """Read the formats 0 and 1. Brokers still serve what was written in them before Kafka 0.11."""
-        attributes, timestamp, key, value = _old_fields(batch.body)
-        entries: Iterable[tuple[int, bytes]] = [(batch.offset, batch.body)]
-        shift = 0
-        if attributes & COMPRESSION_MASK:
-            inner = self._expand(batch.offset, attributes & COMPRESSION_MASK, value or b"")
-            entries = _old_entries(inner)
-            if batch.magic == 1:  # the inner offsets are relative, and the outer one is that of the last record
-                shift = batch.offset - max((offset for offset, _ in _old_entries(inner)), default=0)
         (topic, number), last = self._partition, batch.first - 1
-        for offset, body in entries:
-            _, own_timestamp, key, value = _old_fields(body)
-            if last < offset + shift < batch.end:
-                last, stamp = offset + shift, timestamp if attributes & LOG_APPEND_TIME else own_timestamp
-                yield Message(topic, number, last, key, value, (), stamp, self._log), len(body) + MESSAGE_BYTES
-
-
-def _old_entries(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """The offset of each record of an old format, and its bytes from the magic on."""
-    at = 0
-    while at < len(data):
-        offset, length, _, _ = _START.unpack_from(data, at) if len(data) - at >= _START.size else (0, -1, 0, 0)
-        if not 0 < length <= len(data) - at - PREFIX_BYTES:
-            raise RecordsError("a record runs past the end of its batch")
-        yield offset, data[at + _START.size - 1 : at + PREFIX_BYTES + length]
-        at += PREFIX_BYTES + length
-
-
-def _old_fields(body: bytes) -> tuple[int, int, bytes | None, bytes | None]:
-    """The attributes, timestamp, key and value of a record of an old format."""
-    try:
-        timestamp, at = (_LONG.unpack_from(body, 2)[0], 10) if body[0] else (-1, 2)
-        fields = []
-        for _ in range(2):
-            (length,) = _INT.unpack_from(body, at)
-            start, at = at + _INT.size, at + _INT.size + max(0, length)
-            fields.append(body[start:at] if length >= 0 else None)
-    except (struct_error, IndexError):
-        at = -1
-    if at != len(body):
-        raise RecordsError("the fields of a record do not fit its length")
-    return body[1], timestamp, fields[0], fields[1]
+        for offset, stamp, key, value, _ in batches.old_records(batch.offset, batch.body, self._expand):
+            if last < offset < batch.end:
+                last, memory = offset, len(key or b"") + len(value or b"") + MESSAGE_BYTES
+                yield Message(topic, number, offset, key, value, (), stamp, self._log), memory

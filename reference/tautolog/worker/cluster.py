@@ -15,21 +15,18 @@ from typing import Any, NamedTuple, TypeVar
 from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError
 
+from tautolog.client.protocol import LIST_OFFSETS, METADATA, Api, name_of_code
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import ZERO_UUID, Message
 from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
-from tautolog.worker.connection import Address, Api, Connection
-from tautolog.worker.refusals import AnswerError, NoAnswerError, RefusedError, describe, name_of_code, topic_error
+from tautolog.worker.connection import Address, Connection
+from tautolog.worker.refusals import AnswerError, NoAnswerError, RefusedError, describe, topic_error
 
 log = logging.getLogger("tautolog.worker")
 
-METADATA = Api("Metadata", 3, 4, 12)
-"""Version 4 is the first that can ask for a topic without creating it."""
 RELIABLE_IDS = 12
 """The first version of Metadata whose topic ids are used. Stores have the names of the topics of older brokers."""
-LIST_OFFSETS = Api("ListOffsets", 2, 2, 7)
-EARLIEST, LATEST = -2, -1
 ASK_SECONDS = 10.0
 """The longest wait for an answer without records. Another broker may have it sooner."""
 WARN_SECONDS = 60.0

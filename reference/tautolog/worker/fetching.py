@@ -19,7 +19,9 @@ from typing import Any, NamedTuple
 
 from aiokafka.errors import KafkaError
 
+from tautolog.client.protocol import EARLIEST, FETCH_BY_NAME, LATEST, Api
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tautolog.core.messages.offset_for_leader_epoch import (
@@ -29,8 +31,8 @@ from tautolog.core.messages.offset_for_leader_epoch import (
 )
 from tautolog.worker.assigned import Assigned
 from tautolog.worker.backlog import Backlog, DamagedError
-from tautolog.worker.cluster import EARLIEST, LATEST, Cluster, by_topic
-from tautolog.worker.connection import Api, UnsupportedError
+from tautolog.worker.cluster import Cluster, by_topic
+from tautolog.worker.connection import UnsupportedError
 from tautolog.worker.counters import Counters
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.refusals import describe, topic_error
@@ -38,8 +40,8 @@ from tautolog.worker.store import Known
 
 log = logging.getLogger("tautolog.worker")
 
-FETCH, FETCH_BY_NAME = Api("Fetch", 1, 4, 15), Api("Fetch", 1, 4, 12)
-END_OF_EPOCH = Api("OffsetForLeaderEpoch", 23, 3, 4)
+FETCH = FETCH_BY_NAME._replace(highest=15)
+END_OF_EPOCH = Api(api_keys.OFFSET_FOR_LEADER_EPOCH, 3, 4)
 DAMAGED_SECONDS = 2.0
 REPLICA_SECONDS = 300.0
 """After this time the leader is asked again which replica is nearest (KIP-392)."""

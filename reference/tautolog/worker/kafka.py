@@ -18,7 +18,6 @@ from aiokafka.structs import OffsetAndMetadata
 
 from tautolog.worker.errors import UsageError
 from tautolog.worker.refusals import AnswerError
-from tautolog.worker.worker import Worker
 
 NEVER_MS = 2**31 - 1
 ALL_TOPICS_MS = 300_000
@@ -37,11 +36,11 @@ def refused_settings() -> Iterator[None]:
         raise UsageError(f"aiokafka refuses a setting of this worker: {error}") from error
 
 
-def consumer(worker: Worker, settings: Mapping[str, Any]) -> AIOKafkaConsumer:
+def consumer(bootstrap: str, group: str, settings: Mapping[str, Any]) -> AIOKafkaConsumer:
     """Create the consumer of a worker. It stays in the group even if the handlers are slow."""
     own = {
-        "bootstrap_servers": worker.bootstrap,
-        "group_id": worker.group,
+        "bootstrap_servers": bootstrap,
+        "group_id": group,
         "enable_auto_commit": False,
         "exclude_internal_topics": False,
         "max_poll_interval_ms": NEVER_MS,

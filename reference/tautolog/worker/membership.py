@@ -12,6 +12,7 @@ import logging
 import uuid
 from collections.abc import Collection
 from concurrent.futures import Executor
+from functools import partial
 
 from aiokafka import ConsumerRebalanceListener, TopicPartition
 from aiokafka.errors import InconsistentGroupProtocolError, InvalidGroupIdError, InvalidSessionTimeoutError, KafkaError
@@ -27,6 +28,7 @@ from tautolog.worker.fetching import Fetcher, Reactions
 from tautolog.worker.ids import Ids
 from tautolog.worker.leases import RENEW_SECONDS, Leases
 from tautolog.worker.opening import Opener
+from tautolog.worker.options import Options
 from tautolog.worker.processing import Processor
 from tautolog.worker.reading import Reader
 from tautolog.worker.refusals import DENIED, describe
@@ -38,7 +40,6 @@ from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.topics import Topics
 from tautolog.worker.transactions import Transactions
 from tautolog.worker.watchdog import Watchdog
-from tautolog.worker.worker import Worker
 
 log = logging.getLogger("tautolog.worker")
 
@@ -63,7 +64,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
 
     def __init__(
         self,
-        worker: Worker,
+        options: Options,
         store: Store,
         threads: Executor,
         counters: Counters,
@@ -72,32 +73,43 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         unbatched: set[str],
     ) -> None:
         self.joined = asyncio.Event()
-        self._worker = worker
+        self._options = options
         self._store = store
         self._history = history
         self._name = name_of()
-        self._cluster = Cluster(worker.bootstrap, settings.of(worker, self._name), worker.subscriptions)
-        self._consumer = kafka.consumer(worker, self._cluster.settings)
-        self._topics = Topics(worker.subscriptions, self._cluster, self._consumer, self)
-        self._dead_letters = DeadLetters(lambda: kafka.producer(worker.bootstrap, worker.kafka), worker.group)
-        self._admin = kafka.Admin(worker.bootstrap, worker.kafka)
+        self._cluster = Cluster(options.bootstrap, settings.of(options, self._name), options.subscriptions)
+        self._consumer = kafka.consumer(options.bootstrap, options.group, self._cluster.settings)
+        self._topics = Topics(options.subscriptions, self._cluster, self._consumer, self)
+        new_producer = partial(kafka.producer, options.bootstrap, options.kafka)
+        self._dead_letters = DeadLetters(new_producer, options.group)
+        self._admin = kafka.Admin(options.bootstrap, options.kafka)
         retrying = self._retrying = RetryingStore(store)
         owner = f"{self._name}-{uuid.uuid4().hex[:8]}"  # a restarted worker is another owner of leases
-        self._leases = Leases(retrying, owner) if worker.guarantee in {"lease", "inbox"} else None
+        self._leases = Leases(retrying, owner) if options.guarantee in {"lease", "inbox"} else None
         self._transactions = (
-            Transactions(worker, retrying, self._fail, unbatched) if worker.guarantee == "transactional" else None
+            Transactions(options.group, new_producer, retrying, self._fail, unbatched)
+            if options.guarantee == "transactional"
+            else None
         )
         self._opener = Opener(
-            worker, self._cluster, self._admin, self._consumer, retrying, self._leases, self._transactions
+            options.group,
+            options.guarantee,
+            options.subscriptions,
+            self._cluster,
+            self._admin,
+            self._consumer,
+            retrying,
+            self._leases,
+            self._transactions,
         )
         self._fetcher = Fetcher(self._cluster, counters, Reactions(self.leave, self._truncated, self._opener.refresh))
         self._saver = Saver(retrying, self._consumer, self._transactions, history, self._lose)
-        self._runners = Runners(worker.concurrency, retrying.available)
+        self._runners = Runners(options.concurrency, retrying.available)
         self._processor = Processor(
             store=retrying,
             ids=Ids(retrying, self._leases),
             dead_letters=self._dead_letters,
-            guarantee=worker.guarantee,
+            guarantee=options.guarantee,
             threads=threads,
             run=self._runners.put,
             lost=self._lose,
@@ -108,7 +120,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._partitions: dict[TopicPartition, Assigned] = {}
         self._tasks: asyncio.TaskGroup
         self._assigned: list[TopicPartition] = []
-        self._reader = Reader(worker, self._cluster, self._fetcher, self._runners.put)
+        self._reader = self._new_reader()
         self._reading: list[asyncio.Task[None]] = []
         self._outdated = asyncio.Event()
         self._lock = asyncio.Lock()
@@ -189,6 +201,10 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         except KafkaError as error:
             raise CutOff(describe(error)) from error
 
+    def _new_reader(self) -> Reader:
+        options = self._options
+        return Reader(self._cluster, self._fetcher, self._runners.put, options.in_flight, options.in_flight_bytes)
+
     def _start_reading(self) -> None:
         self._outdated.clear()
         self._reading = [self._tasks.create_task(self._open()), self._tasks.create_task(self._reader.run())]
@@ -200,14 +216,14 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                 task.cancel()
             if self._reading:
                 await asyncio.wait(self._reading)
-            self._reader = Reader(self._worker, self._cluster, self._fetcher, self._runners.put)
+            self._reader = self._new_reader()
             partitions = list(self._partitions.values())
             self._partitions.clear()
-            late = await self._runners.drain(partitions, self._worker.stop_seconds)
+            late = await self._runners.drain(partitions, self._options.stop_seconds)
             for job in late:
-                log.warning("%s: a handler was cancelled after %g s", job, self._worker.stop_seconds)
+                log.warning("%s: a handler was cancelled after %g s", job, self._options.stop_seconds)
             with contextlib.suppress(TimeoutError):  # then the next owner processes the unsaved messages again
-                async with asyncio.timeout(self._worker.stop_seconds):
+                async with asyncio.timeout(self._options.stop_seconds):
                     await self._saver.save(partitions)
                     if self._leases:
                         await self._leases.release(at_once=not late)
@@ -299,9 +315,9 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             try:
                 await self._consumer.getmany(NO_PARTITION, timeout_ms=0)
             except FATAL as error:
-                self.leave(WorkerError(f"group {self._worker.group} refuses this worker: {describe(error)}"))
+                self.leave(WorkerError(f"group {self._options.group} refuses this worker: {describe(error)}"))
             except KafkaError as error:
-                self.leave(CutOff(f"this worker is not in the group {self._worker.group}: {error}"))
+                self.leave(CutOff(f"this worker is not in the group {self._options.group}: {error}"))
 
     async def _save(self) -> None:
         while True:

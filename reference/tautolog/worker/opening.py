@@ -20,17 +20,19 @@ from typing import NamedTuple
 from aiokafka import AIOKafkaConsumer, TopicPartition
 from aiokafka.structs import OffsetAndMetadata
 
+from tautolog.client.protocol import EARLIEST, LATEST
 from tautolog.core.messages._base import ZERO_UUID
 from tautolog.worker.assigned import Assigned
-from tautolog.worker.cluster import EARLIEST, LATEST, Cluster, Topic
+from tautolog.worker.cluster import Cluster, Topic
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.kafka import Admin
 from tautolog.worker.leases import Leases
+from tautolog.worker.options import Guarantee
 from tautolog.worker.store import Known, Partition, Progress
 from tautolog.worker.store.resume import MARK, Start, start
 from tautolog.worker.store.retrying import RetryingStore
+from tautolog.worker.subscription import Subscription
 from tautolog.worker.transactions import Transactions
-from tautolog.worker.worker import Worker
 
 log = logging.getLogger("tautolog.worker")
 
@@ -54,7 +56,9 @@ class Opener:
 
     def __init__(
         self,
-        worker: Worker,
+        group: str,
+        guarantee: Guarantee,
+        subscriptions: Mapping[str, Subscription],
         cluster: Cluster,
         admin: Admin,
         consumer: AIOKafkaConsumer,
@@ -64,7 +68,9 @@ class Opener:
     ) -> None:
         self.truncated: dict[Partition, int] = {}
         self.leased: set[TopicPartition] = set()
-        self._worker = worker
+        self._group = group
+        self._guarantee = guarantee
+        self._subscriptions = subscriptions
         self._cluster = cluster
         self._admin = admin
         self._consumer = consumer
@@ -75,7 +81,7 @@ class Opener:
 
     async def refresh(self) -> None:
         """Get metadata from the coordinator of the group."""
-        await self._cluster.refresh(await self._admin.find_coordinator(self._worker.group))
+        await self._cluster.refresh(await self._admin.find_coordinator(self._group))
 
     async def note_partitions(self) -> None:
         """Record which partitions exist when the group first runs. Only their old messages are skipped with "latest".
@@ -104,14 +110,14 @@ class Opener:
         partitions = [topic_partition for topic_partition in partitions if topic_partition.topic in topics]
         if self._transactions:
             await self._transactions.open(partitions)
-        committed = await self._admin.committed(self._worker.group, partitions)
+        committed = await self._admin.committed(self._group, partitions)
         logs = {
             topic_partition: Partition(topics[topic_partition.topic].id, topic_partition.partition)
             for topic_partition in partitions
         }
         held: dict[str, int] = {}
         if self._leases:
-            held = await self._leases.take(list(map(str, logs.values())), force=self._worker.guarantee == "inbox")
+            held = await self._leases.take(list(map(str, logs.values())), force=self._guarantee == "inbox")
             self.leased = {topic_partition for topic_partition in partitions if str(logs[topic_partition]) not in held}
             logs = {topic_partition: one for topic_partition, one in logs.items() if topic_partition not in self.leased}
         known = await self._store.load(list(logs.values()))
@@ -146,7 +152,7 @@ class Opener:
             await self._store.save(Progress(finished=noted), {})  # only now, because the old commit is replaced
         opened = []
         for topic_partition, offset in starts.items():
-            one, subscription = logs[topic_partition], self._worker.subscriptions[topic_partition.topic]
+            one, subscription = logs[topic_partition], self._subscriptions[topic_partition.topic]
             self.truncated.pop(one, None)
             lease = {name: token for name, token in held.items() if name == str(one)}
             partition = Assigned(
@@ -162,7 +168,7 @@ class Opener:
 
         The store has two notes for each opened partition, one with the name and one with the id. Return the missing notes, too.
         """
-        if self._worker.guarantee != "inbox":
+        if self._guarantee != "inbox":
             return {}, set()
         prefix = f"opened:{self._cluster.id}"
         notes = {
@@ -190,8 +196,8 @@ class Opener:
             committed.offset if committed else None,
             MARK if committed and _is_of_worker(committed.metadata) else None,
             known[partition],
-            inbox=self._worker.guarantee == "inbox",
-            ids=self._worker.subscriptions[topic_partition.topic].id is not None,
+            inbox=self._guarantee == "inbox",
+            ids=self._subscriptions[topic_partition.topic].id is not None,
         )
         if begin.message:
             log.warning("%s", begin.message)
@@ -216,7 +222,7 @@ class Opener:
         if self._reset == "none":
             names = ", ".join(f"{partition.topic}-{partition.partition}" for partition in sorted(partitions))
             raise WorkerError(
-                f"the group {self._worker.group} has no offset for {names}, and auto_offset_reset is 'none': "
+                f"the group {self._group} has no offset for {names}, and auto_offset_reset is 'none': "
                 "set one with tautolog group reset"
             )
         old = []
@@ -236,7 +242,7 @@ class Opener:
         return Partition(f"first:{self._cluster.id}:{self._cluster.topics[name].id}", 0)
 
     def _mark(self, topic: Topic) -> str:
-        plain = topic.uuid == ZERO_UUID or self._worker.guarantee == "inbox"
+        plain = topic.uuid == ZERO_UUID or self._guarantee == "inbox"
         return MARK if plain else f"{MARK} {self._cluster.id} {topic.id}"
 
 

@@ -26,6 +26,7 @@ from tautolog.worker.errors import Reject, Retry
 from tautolog.worker.ids import Claim, Ids, id_in_header, identify, key_of_copy
 from tautolog.worker.message import Message, Outbox, names
 from tautolog.worker.offsets import to_ranges
+from tautolog.worker.options import Guarantee
 from tautolog.worker.retries import FIRST_RUN, Pending
 from tautolog.worker.store import (
     DeadLetter,
@@ -37,7 +38,6 @@ from tautolog.worker.store import (
     StoreUnavailable,
 )
 from tautolog.worker.store.retrying import RetryingStore
-from tautolog.worker.worker import Guarantee
 
 log = logging.getLogger("tautolog.worker")
 

@@ -13,13 +13,13 @@ from collections.abc import Callable
 
 from aiokafka import TopicPartition
 
+from tautolog.client.protocol import LATEST
 from tautolog.worker.assigned import Assigned, Job
 from tautolog.worker.backlog import Backlog
-from tautolog.worker.cluster import LATEST, Cluster
+from tautolog.worker.cluster import Cluster
 from tautolog.worker.fetching import Fetcher, Source
 from tautolog.worker.memory import Budget
 from tautolog.worker.store import Known
-from tautolog.worker.worker import Worker
 
 log = logging.getLogger("tautolog.worker")
 
@@ -39,17 +39,19 @@ MANY_PARTITIONS, PAUSE_SECONDS = 20, 50e-6
 class Reader:
     """Reads partitions, and calls `start` with each job that may run."""
 
-    def __init__(self, worker: Worker, cluster: Cluster, fetcher: Fetcher, start: Callable[[Job], None]) -> None:
+    def __init__(
+        self, cluster: Cluster, fetcher: Fetcher, start: Callable[[Job], None], in_flight: int, in_flight_bytes: int
+    ) -> None:
         self.sources: dict[TopicPartition, Source] = {}
-        self._worker = worker
+        self._in_flight = in_flight
         self._cluster = cluster
         self._fetcher = fetcher
         self._start = start
         self._to_fetch: dict[Source, None] = {}
         self._to_take: dict[Source, None] = {}
         self._busy: set[int] = set()
-        self._fetched_limit = max(1, worker.in_flight_bytes // 4)
-        self._messages_limit = max(1, worker.in_flight_bytes - self._fetched_limit)
+        self._fetched_limit = max(1, in_flight_bytes // 4)
+        self._messages_limit = max(1, in_flight_bytes - self._fetched_limit)
         self._changed = asyncio.Event()
 
     def add(self, partition: Assigned, uuid: bytes, known: Known) -> None:
@@ -87,7 +89,7 @@ class Reader:
         count, progress = self._cluster.settings["max_poll_records"] or MAX_RECORDS, False
         for source in list(self._to_take):
             partition, backlog, before = source.partition, source.backlog, _memory(source)
-            if not backlog or not partition.has_room(self._worker.in_flight):
+            if not backlog or not partition.has_room(self._in_flight):
                 continue
             room = room_to_open = budget.room(before)
             if backlog.open_bytes:  # its memory is free only when it was read to its end
@@ -126,7 +128,7 @@ class Reader:
                 continue
             node, fetched = self._node(source, now), source.backlog.fetched_bytes
             # A partition whose messages do not finish would keep a large batch for long, and many of them all the memory.
-            moving = source.partition.has_room(self._worker.in_flight) and messages.room(_memory(source)) > 0
+            moving = source.partition.has_room(self._in_flight) and messages.room(_memory(source)) > 0
             room = 0 if fetched >= FETCHES_AHEAD * size else budget.room(fetched) if moving else budget.shared
             # Small fetches would mostly bring the beginning of a batch, so a partition with a backlog waits for more room.
             source.wanted = room >= min(size, budget.reserved // 2 + 1) if fetched else room > 0

@@ -15,6 +15,7 @@ from aiokafka.errors import (
     TransactionalIdAuthorizationFailed,
 )
 
+from tautolog.client.protocol import name_of_code
 from tautolog.core.errors import ErrorCode
 
 _NEEDED = {
@@ -43,18 +44,6 @@ class RefusedError(AnswerError):
 
 class NoAnswerError(AnswerError, KafkaConnectionError):  # type: ignore[misc]  # same
     """A broker cannot be reached, or does not answer."""
-
-
-def name_of_code(code: int) -> str:
-    """Kafka's name of an error code.
-
-    >>> name_of_code(14), name_of_code(999)
-    ('COORDINATOR_LOAD_IN_PROGRESS', 'error 999')
-    """
-    try:
-        return ErrorCode(code).name
-    except ValueError:
-        return f"error {code}"
 
 
 def topic_error(code: int, topic: str) -> KafkaError:

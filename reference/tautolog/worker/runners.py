@@ -3,42 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable, Collection
 
 from tautolog.worker.assigned import Assigned, Job
 from tautolog.worker.errors import WorkerError
+from tautolog.worker.handler_task import HandlerTask
 
 YIELD_AFTER = 16
 """After this number of jobs a task lets other tasks run, so that heartbeats are sent in time."""
 
 
-class Runner:
-    """One task that runs handlers. A handler can cancel it, too, but only the worker may end it.
-
-    `witness` is a task that no handler knows. If it is cancelled, all tasks are: the worker or the event loop ends.
-    """
+class Runner(HandlerTask):
+    """A task of `Runners`, with the job that it runs now."""
 
     def __init__(self, task: asyncio.Task[None], witness: asyncio.Task[object]) -> None:
-        self.task = task
+        super().__init__(task, witness)
         self.job: Job | None = None
-        self.replaced = False
-        self._witness = witness
-
-    @property
-    def dismissed(self) -> bool:
-        """Whether the task must end."""
-        return self.replaced or self._witness.cancelling() > 0
-
-    async def end_if_dismissed(self) -> None:
-        """Call this after the task was cancelled. If a handler did that, the task continues."""
-        if not self.dismissed:
-            with contextlib.suppress(asyncio.CancelledError):
-                await asyncio.sleep(0)  # the cancellation may not have arrived yet
-        if self.dismissed:
-            raise asyncio.CancelledError
-        while self.task.uncancel():
-            pass
 
 
 class Runners:

@@ -22,11 +22,11 @@ from tautolog.worker.counters import Counters
 from tautolog.worker.errors import UsageError, WorkerError
 from tautolog.worker.membership import CutOff, Membership
 from tautolog.worker.metrics import serving
+from tautolog.worker.options import Options
 from tautolog.worker.refusals import DENIED, RefusedError, describe, topic_error
 from tautolog.worker.status import name_of
 from tautolog.worker.store import Store, StoreError, StoreUnavailable, open_store, without_login
 from tautolog.worker.threads import HandlerThreads
-from tautolog.worker.worker import Worker
 
 log = logging.getLogger("tautolog.worker")
 
@@ -41,23 +41,23 @@ CONNECT_SECONDS = 15.0
 REJOIN_SECONDS = 10.0
 
 
-async def run(worker: Worker, stopping: asyncio.Event, ready: Callable[[str], None]) -> None:
+async def run(options: Options, stopping: asyncio.Event, ready: Callable[[str], None]) -> None:
     """Process messages until `stopping` is set. `ready` gets one line when the group has assigned partitions to this worker."""
-    check(worker)
-    settings.warn(worker)
+    check(options)
+    settings.warn(options)
     counters, unbatched = Counters(), set[str]()
     async with contextlib.AsyncExitStack() as resources:
-        store = await open_worker_store(worker)
+        store = await open_worker_store(options)
         resources.push_async_callback(store.close)
-        if worker.metrics:
-            await resources.enter_async_context(serving(worker.metrics, store, lambda: {name_of()}))
+        if options.metrics:
+            await resources.enter_async_context(serving(options.metrics, store, lambda: {name_of()}))
         threads = resources.enter_context(HandlerThreads())
-        history = open_history(worker, resources)
+        history = open_history(options, resources)
         resources.enter_context(stopped_by_signals(stopping))
-        await connect(lambda: prepare_topics(worker), f"Kafka at {worker.bootstrap} is not available", stopping)
+        await connect(lambda: prepare_topics(options), f"Kafka at {options.bootstrap} is not available", stopping)
         while not stopping.is_set():
-            membership = Membership(worker, store, threads, counters, history, stopping, unbatched)
-            announcing = asyncio.create_task(announce(worker, membership, ready))
+            membership = Membership(options, store, threads, counters, history, stopping, unbatched)
+            announcing = asyncio.create_task(announce(options, membership, ready))
             try:
                 await membership.run()
             except CutOff as error:
@@ -71,61 +71,61 @@ async def run(worker: Worker, stopping: asyncio.Event, ready: Callable[[str], No
                 announcing.cancel()
 
 
-def check(worker: Worker) -> None:
+def check(options: Options) -> None:
     """Raise `UsageError` if the settings are wrong."""
-    if not worker.subscriptions:
-        raise UsageError(f"worker {worker.group} has no handler: decorate a function with @worker.on(TOPIC)")
-    for subscription in worker.subscriptions.values():
-        if subscription.dead_letter in worker.subscriptions:
+    if not options.subscriptions:
+        raise UsageError(f"worker {options.group} has no handler: decorate a function with @worker.on(TOPIC)")
+    for subscription in options.subscriptions.values():
+        if subscription.dead_letter in options.subscriptions:
             raise UsageError(
                 f"dead_letter={subscription.dead_letter!r}: this worker reads that topic, too; choose another"
             )
-    if worker.guarantee == "inbox" and worker.store == "memory:":
+    if options.guarantee == "inbox" and options.store == "memory:":
         raise UsageError("guarantee='inbox' needs a store that takes effects: sqlite:///FILE or redis://HOST:PORT/N")
-    if worker.guarantee == "transactional" and any(one.id for one in worker.subscriptions.values()):
+    if options.guarantee == "transactional" and any(one.id for one in options.subscriptions.values()):
         raise UsageError("guarantee='transactional' recognises messages by their offset only: remove id=")
-    for address in worker.bootstrap.split(","):
+    for address in options.bootstrap.split(","):
         if not re.fullmatch(r"\S+:\d{1,5}", address.strip()):
             raise UsageError(f"bootstrap {address!r} is not HOST:PORT")
-    settings.check(worker)
+    settings.check(options)
 
 
-async def announce(worker: Worker, membership: Membership, ready: Callable[[str], None]) -> None:
+async def announce(options: Options, membership: Membership, ready: Callable[[str], None]) -> None:
     """Describe this worker in one line after it has joined the group."""
     await membership.joined.wait()
-    names, store = ", ".join(worker.subscriptions), without_login(worker.store)
-    ready(f"{worker.group} is ready: {names} from {worker.bootstrap}; store {store}; {IN_WORDS[worker.guarantee]}")
+    names, store = ", ".join(options.subscriptions), without_login(options.store)
+    ready(f"{options.group} is ready: {names} from {options.bootstrap}; store {store}; {IN_WORDS[options.guarantee]}")
 
 
-def open_history(worker: Worker, resources: contextlib.AsyncExitStack) -> Operations | None:
+def open_history(options: Options, resources: contextlib.AsyncExitStack) -> Operations | None:
     """Open the history, if the worker has one. The workers of one machine may share the file."""
-    if not worker.history:
+    if not options.history:
         return None
     try:
-        file = resources.enter_context(HistoryFile(Path(worker.history), append=True))
+        file = resources.enter_context(HistoryFile(Path(options.history), append=True))
     except OSError as error:
-        raise UsageError(f"the history {worker.history} cannot be written: {error.strerror}") from error
-    return Operations(file, name_of(), group=worker.group)
+        raise UsageError(f"the history {options.history} cannot be written: {error.strerror}") from error
+    return Operations(file, name_of(), group=options.group)
 
 
-async def open_worker_store(worker: Worker) -> Store:
+async def open_worker_store(options: Options) -> Store:
     """Open the store of the worker's group."""
     try:
-        store = open_store(worker.store, worker.group)
+        store = open_store(options.store, options.group)
         await connect(store.open, "the store does not answer")
     except StoreError as error:
         raise UsageError(str(error)) from error
     return store
 
 
-async def prepare_topics(worker: Worker) -> None:
+async def prepare_topics(options: Options) -> None:
     """Check the topics, and create missing dead-letter topics. Each has as many partitions as the topic of its messages."""
-    letters = {one.dead_letter: one.topic for one in worker.subscriptions.values()}
-    admin = kafka.Admin(worker.bootstrap, worker.kafka)  # it checks the settings for TLS and SASL
-    cluster = Cluster(worker.bootstrap, settings.of(worker, name_of()), [*worker.subscriptions, *letters])
+    letters = {one.dead_letter: one.topic for one in options.subscriptions.values()}
+    admin = kafka.Admin(options.bootstrap, options.kafka)  # it checks the settings for TLS and SASL
+    cluster = Cluster(options.bootstrap, settings.of(options, name_of()), [*options.subscriptions, *letters])
     with contextlib.closing(cluster):
         await cluster.refresh()
-    topics.check(cluster, worker.subscriptions)
+    topics.check(cluster, options.subscriptions)
     for name, code in cluster.errors.items():
         if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             raise UsageError(f"the dead-letter topic {name} cannot be used: {describe(topic_error(code, name))}")
@@ -135,7 +135,7 @@ async def prepare_topics(worker: Worker) -> None:
         async with admin:
             for name, topic in missing.items():
                 await create(admin, name, len(cluster.topics[topic].leaders) if topic in cluster.topics else 1)
-    for name in worker.subscriptions:
+    for name in options.subscriptions:
         if name in cluster.missing:
             log.warning("topic %s does not exist: the worker waits for it", name)
 

@@ -13,7 +13,7 @@ from typing import Any
 from aiokafka import AIOKafkaConsumer
 
 from tautolog.worker.errors import UsageError
-from tautolog.worker.worker import Worker
+from tautolog.worker.options import Options
 
 log = logging.getLogger("tautolog.worker")
 
@@ -61,34 +61,34 @@ WITHOUT_EFFECT = {
 }
 
 
-def of(worker: Worker, name: str) -> dict[str, Any]:
+def of(options: Options, name: str) -> dict[str, Any]:
     """All settings of a worker with this name: those of the user, or else the defaults."""
     settings = {
         **DEFAULTS,
         "client_id": name,
-        "rebalance_timeout_ms": int(worker.stop_seconds * 1000) + 10_000,  # a rebalance waits for running handlers
-        **worker.kafka,
+        "rebalance_timeout_ms": int(options.stop_seconds * 1000) + 10_000,  # a rebalance waits for running handlers
+        **options.kafka,
     }
-    if "heartbeat_interval_ms" not in worker.kafka:
+    if "heartbeat_interval_ms" not in options.kafka:
         settings["heartbeat_interval_ms"] = min(settings["heartbeat_interval_ms"], settings["session_timeout_ms"] // 3)
     settings["auto_offset_reset"] = settings["auto_offset_reset"].lower()
     return settings
 
 
-def check(worker: Worker) -> None:
+def check(options: Options) -> None:
     """Raise `UsageError` if a setting is unknown or invalid, or would break a guarantee."""
-    for name, value in worker.kafka.items():
-        if why := _why_invalid(name, value) or _why_unsafe(worker, name, value):
+    for name, value in options.kafka.items():
+        if why := _why_invalid(name, value) or _why_unsafe(options, name, value):
             raise UsageError(f"kafka={{{name!r}: …}}: {why}")
 
 
-def warn(worker: Worker) -> None:
+def warn(options: Options) -> None:
     """Log the settings that do not do what their user expects."""
-    for name, value in worker.kafka.items():
+    for name, value in options.kafka.items():
         if name in WITHOUT_EFFECT and value != DEFAULTS[name]:
             log.warning("kafka={%r: %r} has no effect: %s", name, value, WITHOUT_EFFECT[name])
-    settings = of(worker, "")
-    if (settings["rebalance_timeout_ms"] or settings["session_timeout_ms"]) < worker.stop_seconds * 1000:
+    settings = of(options, "")
+    if (settings["rebalance_timeout_ms"] or settings["session_timeout_ms"]) < options.stop_seconds * 1000:
         log.warning("rebalance_timeout_ms is less than stop_seconds: the group may not wait for running handlers")
 
 
@@ -110,22 +110,22 @@ def _why_invalid(name: str, value: Any) -> str | None:
     return None
 
 
-def _why_unsafe(worker: Worker, name: str, value: Any) -> str | None:
+def _why_unsafe(options: Options, name: str, value: Any) -> str | None:
     if name in {"key_deserializer", "value_deserializer"} and value is not None:
         return (
             "a message that it cannot decode would stop its partition, and dead letters need the original bytes; "
             "decode in the handler, for example with message.json()"
         )
-    if name == "isolation_level" and value == "read_uncommitted" and worker.guarantee in {"inbox", "transactional"}:
+    if name == "isolation_level" and value == "read_uncommitted" and options.guarantee in {"inbox", "transactional"}:
         return (
-            f"guarantee={worker.guarantee!r} needs read_committed: "
+            f"guarantee={options.guarantee!r} needs read_committed: "
             "a producer that aborts a transaction and repeats it would have two effects"
         )
-    session_ms = worker.kafka.get("session_timeout_ms", DEFAULTS["session_timeout_ms"])
+    session_ms = options.kafka.get("session_timeout_ms", DEFAULTS["session_timeout_ms"])
     if name == "heartbeat_interval_ms" and isinstance(session_ms, int | float) and value >= session_ms:
         return (
             f"it must be less than session_timeout_ms ({session_ms}), or the worker loses its partitions all the time"
         )
-    if name == "group_instance_id" and value is not None and str(worker.scale) not in {"1", "1..1"}:
-        return f"with scale={worker.scale} all processes would have this id, and each would fence the others"
+    if name == "group_instance_id" and value is not None and str(options.scale) not in {"1", "1..1"}:
+        return f"with scale={options.scale} all processes would have this id, and each would fence the others"
     return None

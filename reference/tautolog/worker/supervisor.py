@@ -20,7 +20,7 @@ from tautolog.worker.running import check, open_worker_store
 from tautolog.worker.scaling import Policy, ServiceRate, hot_partitions, measure
 from tautolog.worker.status import name_of
 from tautolog.worker.store import Store, StoreError, WorkerStatus
-from tautolog.worker.worker import Worker
+from tautolog.worker.worker import Worker, options_of
 
 log = logging.getLogger("tautolog.worker")
 
@@ -176,7 +176,8 @@ class Supervisor:
 async def supervise(worker: Worker, command: Sequence[str], ready: Callable[[str], None]) -> bool:
     """Run as many workers as `worker.scale` says, until SIGTERM or SIGINT. Return the result of `Supervisor.run`."""
     supervisor = Supervisor(worker, command, ready)
-    check(worker)
+    options = options_of(worker)
+    check(options)
     if worker.store == "memory:":
         raise UsageError(
             "the store memory: ends with its process: several workers need sqlite:///FILE or redis://HOST:PORT/N"
@@ -185,7 +186,7 @@ async def supervise(worker: Worker, command: Sequence[str], ready: Callable[[str
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, supervisor.stop)
     async with contextlib.AsyncExitStack() as resources:
-        store = await open_worker_store(worker)
+        store = await open_worker_store(options)
         resources.push_async_callback(store.close)
         if worker.metrics:
             await resources.enter_async_context(serving(worker.metrics, store, supervisor.names))

@@ -27,7 +27,6 @@ from tautolog.worker.dead_letters import UNKNOWN_SECONDS, UNKNOWN_TRIES, may_be_
 from tautolog.worker.message import Record
 from tautolog.worker.store import DeadLetter, Progress
 from tautolog.worker.store.retrying import RetryingStore
-from tautolog.worker.worker import Worker
 
 log = logging.getLogger("tautolog.worker")
 
@@ -40,14 +39,21 @@ FAILED = (KafkaError, TimeoutError, AssertionError)
 class Transactions:
     """The transactions of one worker. `failed` is called with a partition and the reason if its transaction cannot be committed.
 
+    `new_producer` returns a producer with a transactional id.
     `unbatched` has the topics that refuse the producer's batches. The caller keeps it, because a refusal ends the membership.
     """
 
     def __init__(
-        self, worker: Worker, store: RetryingStore, failed: Callable[[Assigned, str], None], unbatched: set[str]
+        self,
+        group: str,
+        new_producer: Callable[[str], AIOKafkaProducer],
+        store: RetryingStore,
+        failed: Callable[[Assigned, str], None],
+        unbatched: set[str],
     ) -> None:
         self._unbatched = unbatched
-        self._worker = worker
+        self._group = group
+        self._new_producer = new_producer
         self._store = store
         self._failed = failed
         self._producers: dict[TopicPartition, AIOKafkaProducer] = {}
@@ -60,8 +66,8 @@ class Transactions:
                 raise error
 
     async def _open(self, partition: TopicPartition) -> None:
-        name = f"{self._worker.group}-{partition.topic}-{partition.partition}"
-        producer = kafka.producer(self._worker.bootstrap, self._worker.kafka, name)
+        name = f"{self._group}-{partition.topic}-{partition.partition}"
+        producer = self._new_producer(name)
         try:
             await producer.start()
         except BaseException:
@@ -93,7 +99,7 @@ class Transactions:
                         await sent[-1]
                 await asyncio.gather(*sent)  # aiokafka commits the transaction even if a record was refused
                 committed = {partition.topic_partition: OffsetAndMetadata(offset, partition.mark)}
-                await producer.send_offsets_to_transaction(committed, self._worker.group)
+                await producer.send_offsets_to_transaction(committed, self._group)
                 await producer.commit_transaction()
         except FAILED as error:
             if may_be_refusal(error):

@@ -8,17 +8,20 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable, Mapping
-from typing import Any, Literal, TypeVar, get_args
+from typing import Any, TypeVar, get_args
 
+import attrs
+
+from tautolog.worker import running
 from tautolog.worker.errors import UsageError
 from tautolog.worker.message import Message
+from tautolog.worker.options import Guarantee, Options
 from tautolog.worker.retries import RetryPolicy
 from tautolog.worker.stopping import Stopping
 from tautolog.worker.subscription import Handler, Subscription
 
 log = logging.getLogger("tautolog.worker")
 
-Guarantee = Literal["at-least-once", "lease", "inbox", "transactional"]
 AnyHandler = TypeVar("AnyHandler", bound=Handler)
 
 
@@ -140,11 +143,14 @@ class Worker:
         Then the worker starts no more handlers, and waits up to `stop_seconds` for the running ones. `ready` gets one line with a
         description of the worker when it has joined the group.
         """
-        from tautolog.worker.running import run  # noqa: PLC0415  # it imports this module
-
         with self._stopping.run() as stopping:
-            await run(self, stopping, ready)
+            await running.run(options_of(self), stopping, ready)
 
     def stop(self) -> None:
         """Stop the worker cleanly, and end `run`. Any thread may call this. Afterwards `run` can be called again."""
         self._stopping.request()
+
+
+def options_of(worker: Worker) -> Options:
+    """The settings and the handlers that the worker has now."""
+    return Options(**{field.name: getattr(worker, field.name) for field in attrs.fields(Options)})

@@ -18,6 +18,7 @@ from tautolog.cli import top
 from tautolog.cli.main import tautolog
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
+from tautolog.client.protocol import Api
 from tautolog.client.reading.overview import Reader
 from tautolog.console.access import Access
 from tautolog.console.application import Application
@@ -45,7 +46,7 @@ def test_top_shows_topics_lag_and_clients(served):
 def test_top_says_that_groups_may_be_missing(served, monkeypatch):
     command = ["top", "--bootstrap", served.bootstrap, "--interval", "0.1"]
     assert "may be missing" not in CliRunner().invoke(tautolog, command).stderr
-    monkeypatch.setattr("tautolog.client.reading.groups.LIST_GROUPS", (16, 99, 99))  # the broker lacks this version
+    monkeypatch.setattr("tautolog.client.reading.groups.LIST_GROUPS", Api(16, 99, 99))  # the broker lacks this version
     result = CliRunner().invoke(tautolog, command)
     assert "some groups may be missing" in result.stderr
     assert "topic\torders" in result.stdout

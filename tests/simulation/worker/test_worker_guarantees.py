@@ -13,7 +13,6 @@ import redis.asyncio
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.errors import KafkaError
 
-import tautolog.worker.running  # noqa: F401  # loaded once, and not in each run
 from tautolog.testing import simulated
 from tautolog.worker import Reject, Worker
 

@@ -8,7 +8,6 @@ import random
 
 import redis.asyncio
 
-import tautolog.worker.running  # noqa: F401  # loaded once, and not in each run
 from tautolog_checkers import check_history
 
 from .ledger import Effect, Ledger

@@ -8,6 +8,7 @@ import pytest
 
 from tautolog.worker import UsageError, Worker, settings
 from tautolog.worker.stopping import Stopping
+from tautolog.worker.worker import options_of
 
 
 @pytest.mark.parametrize(
@@ -26,14 +27,14 @@ from tautolog.worker.stopping import Stopping
 )
 def test_setting_is_refused(kafka, more, why):
     with pytest.raises(UsageError, match=why):
-        settings.check(Worker("shop", kafka=kafka, **more))
+        settings.check(options_of(Worker("shop", kafka=kafka, **more)))
 
 
 def test_harmless_settings_are_accepted_and_one_without_effect_is_named(caplog):
     kafka = {"isolation_level": "read_uncommitted", "group_instance_id": "a", "value_deserializer": None}
-    worker = Worker("shop", kafka=kafka | {"check_crcs": False})
-    settings.check(worker)
-    settings.warn(worker)
+    options = options_of(Worker("shop", kafka=kafka | {"check_crcs": False}))
+    settings.check(options)
+    settings.warn(options)
     assert [text.partition(": the")[0] for text in caplog.messages] == ["kafka={'check_crcs': False} has no effect"]
 
 

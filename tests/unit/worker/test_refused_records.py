@@ -9,7 +9,6 @@ import pytest
 from aiokafka import TopicPartition
 from aiokafka.errors import KafkaConnectionError, MessageSizeTooLargeError, ProducerFenced, UnknownTopicOrPartitionError
 
-from tautolog.worker import kafka
 from tautolog.worker.assigned import Assigned
 from tautolog.worker.message import Record
 from tautolog.worker.store.base import Known
@@ -48,18 +47,18 @@ class Producer:
         raise MessageSizeTooLargeError
 
 
-def fail_to_commit(monkeypatch, record, *errors):
+def fail_to_commit(record, *errors):
     """Return the saved progress and the reasons of the failures. Each error belongs to one producer."""
     producers = map(Producer, errors)
-    monkeypatch.setattr(kafka, "producer", lambda *_: next(producers))
     saved, failed = [], []
 
     async def save(progress, held):
         saved.append(progress)
 
     async def scenario():
-        worker = SimpleNamespace(group="g", bootstrap="", kafka={})
-        transactions = Transactions(worker, SimpleNamespace(save=save), lambda _, reason: failed.append(reason), set())
+        transactions = Transactions(
+            "g", lambda _: next(producers), SimpleNamespace(save=save), lambda _, reason: failed.append(reason), set()
+        )
         await transactions.open([PLACE])
         partition = Assigned(PLACE, "orders:0", SimpleNamespace(dead_letter="dead"), 0, Known(), {})
         partition.records[0] = [record]
@@ -70,8 +69,8 @@ def fail_to_commit(monkeypatch, record, *errors):
 
 
 @pytest.mark.parametrize("error", [None, ProducerFenced(), KafkaConnectionError()])
-def test_worker_continues_if_the_refused_record_cannot_be_found_now(monkeypatch, error):
-    saved, failed = fail_to_commit(monkeypatch, Record("invoices", {}), None, error)
+def test_worker_continues_if_the_refused_record_cannot_be_found_now(error):
+    saved, failed = fail_to_commit(Record("invoices", {}), None, error)
     assert len(failed) == 1, "the worker joins the group again"
     assert [list(progress.dead["orders:0"]) for progress in saved] == ([] if error else [[0]])
 
@@ -83,12 +82,12 @@ def test_worker_continues_if_the_refused_record_cannot_be_found_now(monkeypatch,
         (Record("invoices", {"partition": 9}), "topic invoices has no partition 9"),
     ],
 )
-def test_no_transaction_begins_if_a_destination_is_missing(monkeypatch, record, reason):
-    saved, failed = fail_to_commit(monkeypatch, record, RuntimeError("the transaction began"))
+def test_no_transaction_begins_if_a_destination_is_missing(record, reason):
+    saved, failed = fail_to_commit(record, RuntimeError("the transaction began"))
     assert saved == []
     assert failed[0].endswith(reason)
 
 
-def test_timeout_has_a_reason(monkeypatch):
-    _, failed = fail_to_commit(monkeypatch, Record("invoices", {}), TimeoutError())
+def test_timeout_has_a_reason():
+    _, failed = fail_to_commit(Record("invoices", {}), TimeoutError())
     assert failed == ["the transaction of orders-0 failed: TimeoutError"]

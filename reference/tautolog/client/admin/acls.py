@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any
+from typing import Any, Final
 
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import ask_any
+from tautolog.client.protocol import Api
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
 from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
 from tautolog.core.messages.describe_acls import DescribeAclsRequest
@@ -16,7 +18,9 @@ from tautolog.core.metadata.acls import (
     Filter,
 )
 
-DESCRIBE_ACLS, CREATE_ACLS, DELETE_ACLS = (29, 1, 3), (30, 1, 3), (31, 1, 3)
+DESCRIBE_ACLS: Final = Api(api_keys.DESCRIBE_ACLS, 1, 3)
+CREATE_ACLS: Final = Api(api_keys.CREATE_ACLS, 1, 3)
+DELETE_ACLS: Final = Api(api_keys.DELETE_ACLS, 1, 3)
 
 
 def create(cluster: Cluster, acls: Iterable[Acl]) -> None:

@@ -6,11 +6,13 @@ from typing import Final
 
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import ANSWER_MS, Link
+from tautolog.client.protocol import Api
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tautolog.core.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
 
-API_VERSIONS: Final = 18, 3, 4
-UPDATE_FEATURES: Final = 57, 1, 2
+API_VERSIONS: Final = Api(api_keys.API_VERSIONS, 3, 4)
+UPDATE_FEATURES: Final = Api(api_keys.UPDATE_FEATURES, 1, 2)
 UPGRADE, SAFE_DOWNGRADE = 1, 2
 
 

@@ -11,15 +11,17 @@ from tautolog.client.cluster import TIMEOUT_SECONDS, Cluster, is_temporary, with
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link
 from tautolog.client.positions import Position
+from tautolog.client.protocol import LATEST, Api
 from tautolog.client.reading import groups, partitions
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import alter_share_group_offsets as share
+from tautolog.core.messages import api_keys
 from tautolog.text import count
 
 if TYPE_CHECKING:
     from kafka import KafkaAdminClient, TopicPartition
 
-ALTER_SHARE_OFFSETS: Final = 91, 0, 0
+ALTER_SHARE_OFFSETS: Final = Api(api_keys.ALTER_SHARE_GROUP_OFFSETS, 0, 0)
 
 
 def by_name(admin: KafkaAdminClient) -> dict[str, dict[str, Any]]:
@@ -34,7 +36,7 @@ def describe(link: Link, name: str) -> dict[str, Any]:
     if found is None:
         raise Failed(link.cluster.refusal(f"group {name}", ErrorCode.GROUP_ID_NOT_FOUND, None))
     leaders = partitions.leaders(link.metadata(sorted({topic for topic, _ in found.offsets})))
-    return found.document(partitions.offsets(link, leaders, partitions.LATEST))
+    return found.document(partitions.offsets(link, leaders, LATEST))
 
 
 def reset(

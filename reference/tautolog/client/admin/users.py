@@ -5,10 +5,12 @@ from __future__ import annotations
 import hashlib
 import secrets
 from collections.abc import Collection
-from typing import Any
+from typing import Any, Final
 
 from tautolog.client.errors import Failed
 from tautolog.client.link import FIRST, Link
+from tautolog.client.protocol import Api
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     ScramCredentialDeletion,
@@ -17,7 +19,8 @@ from tautolog.core.messages.alter_user_scram_credentials import (
 from tautolog.core.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
 from tautolog.core.security import scram
 
-DESCRIBE_USERS, ALTER_USERS = (50, 0, 0), (51, 0, 0)
+DESCRIBE_USERS: Final = Api(api_keys.DESCRIBE_USER_SCRAM_CREDENTIALS, 0, 0)
+ALTER_USERS: Final = Api(api_keys.ALTER_USER_SCRAM_CREDENTIALS, 0, 0)
 
 
 def by_name(link: Link) -> dict[str, dict[str, int]]:

@@ -11,24 +11,22 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
-from tautolog.client import library as client_library
+from tautolog.client import batches
 from tautolog.client.cluster import TIMEOUT_SECONDS, is_temporary
 from tautolog.client.errors import Failed, Warn
 from tautolog.client.link import Link, Unanswered, Unsupported
+from tautolog.client.protocol import EARLIEST, FETCH_BY_NAME
 from tautolog.client.reading import partitions
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
-from tautolog.core.records.batch import MAGIC, OVERHEAD, Batch, check
+from tautolog.core.records.batch import MAGIC, check, parse
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Record, batch_records
-from tautolog.wire import fetched
 
-FETCH: Final = 1, 4, 12
 FETCH_BYTES, PARTITION_BYTES = 16 << 20, 1 << 20
 POLL_MS: Final = 500
 WAIT_SECONDS: Final = 60.0
 """A read that has an end fails after this time without progress."""
-_MAGIC_AT: Final = 16
 
 
 class Fetched(NamedTuple):
@@ -159,7 +157,7 @@ class Fetcher:
         body = FetchRequest(max_wait_ms=wait_ms, min_bytes=1, max_bytes=FETCH_BYTES, isolation_level=self._committed)
         body.topics = [FetchTopic(self._topic, partitions=wanted)]
         try:
-            answer = self._link.ask(leader, FETCH, body)
+            answer = self._link.ask(leader, FETCH_BY_NAME, body)
         except Unsupported:
             raise
         except Unanswered as error:
@@ -191,7 +189,7 @@ class Fetcher:
 
     def _start_again(self, index: int) -> None:
         partition = self._topic, index
-        start = partitions.offsets(self._link, {partition: self._leaders[index]}, partitions.EARLIEST).get(partition)
+        start = partitions.offsets(self._link, {partition: self._leaders[index]}, EARLIEST).get(partition)
         if start is None:
             self._trouble = f"the leader of partition {index} does not say where it begins"
             return
@@ -204,36 +202,17 @@ def _batches(data: PartitionData) -> Iterator[tuple[int, int, Iterator[Record]]]
     """Yield the first offset of each batch, the offset after it, and its visible records. They are decoded when they are read."""
     buffer = data.records or b""
 
-    def decoded(batch: Batch) -> Iterator[Record]:
-        if not check(buffer, batch.position, batch):
+    def decoded(start: int) -> Iterator[Record]:
+        batch = parse(buffer, start)
+        if not check(buffer, start, batch):
             raise RecordsError("its checksum is wrong")
         yield from batch_records(buffer, batch)
 
-    if len(buffer) > _MAGIC_AT and buffer[_MAGIC_AT] < MAGIC:
-        yield from _old_batches(bytes(buffer))
-        return
     try:
-        for batch, visible in fetched.batches(data):
-            yield batch.base_offset, batch.next_offset, decoded(batch) if visible else iter(())
+        for start, stop, magic, offset, end, _, _, visible in batches.split(buffer, data.aborted_transactions or ()):
+            if magic == MAGIC:
+                yield offset, end, decoded(start) if visible else iter(())
+            else:  # the header has only the last offset
+                yield 0, end, batches.old_records(offset, bytes(buffer[start + batches.OLD_CHECKED_FROM : stop]))
     except RecordsError as error:
         raise Failed(f"partition {data.partition_index} cannot be read: {error}") from None
-
-
-def _old_batches(buffer: bytes) -> Iterator[tuple[int, int, Iterator[Record]]]:
-    """Apache Kafka keeps records in the formats from before version 0.11. Only kafka-python can decode them."""
-    client_library.require()
-    from kafka.record import MemoryRecords
-
-    def decoded(entry: bytes) -> Iterator[Record]:
-        try:
-            for one in MemoryRecords(entry).next_batch():
-                yield Record(one.offset, -1 if one.timestamp is None else one.timestamp, one.key, one.value)
-        except Exception as error:  # noqa: BLE001  # each compression library has its own exceptions
-            raise RecordsError(str(error)) from None
-
-    at = 0
-    while (end := at + OVERHEAD + int.from_bytes(buffer[at + 8 : at + OVERHEAD])) <= len(buffer):
-        if end <= at + _MAGIC_AT or buffer[at + _MAGIC_AT] >= MAGIC:
-            return
-        yield 0, int.from_bytes(buffer[at : at + 8]) + 1, decoded(buffer[at:end])  # the header has only the last offset
-        at = end

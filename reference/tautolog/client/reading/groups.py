@@ -8,8 +8,10 @@ from typing import Any, Final
 import attrs
 
 from tautolog.client.link import Link
+from tautolog.client.protocol import Api
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.subscription import read_assignment
+from tautolog.core.messages import api_keys
 from tautolog.core.messages import describe_share_group_offsets as share
 from tautolog.core.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from tautolog.core.messages.describe_groups import DescribeGroupsRequest
@@ -20,14 +22,14 @@ from tautolog.core.messages.streams_group_describe import StreamsGroupDescribeRe
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.topic_partition import TopicPartition
 
-LIST_GROUPS: Final = 16, 0, 5
-OFFSET_FETCH: Final = 9, 2, 7
-SHARE_OFFSETS: Final = 90, 0, 1
+LIST_GROUPS: Final = Api(api_keys.LIST_GROUPS, 0, 5)
+OFFSET_FETCH: Final = Api(api_keys.OFFSET_FETCH, 2, 7)
+SHARE_OFFSETS: Final = Api(api_keys.DESCRIBE_SHARE_GROUP_OFFSETS, 0, 1)
 DESCRIBE: Final[dict[str, Any]] = {
-    "classic": ((15, 0, 5), DescribeGroupsRequest),
-    "consumer": ((69, 0, 1), ConsumerGroupDescribeRequest),
-    "share": ((77, 1, 1), ShareGroupDescribeRequest),
-    "streams": ((89, 0, 1), StreamsGroupDescribeRequest),
+    "classic": (Api(api_keys.DESCRIBE_GROUPS, 0, 5), DescribeGroupsRequest),
+    "consumer": (Api(api_keys.CONSUMER_GROUP_DESCRIBE, 0, 1), ConsumerGroupDescribeRequest),
+    "share": (Api(api_keys.SHARE_GROUP_DESCRIBE, 1, 1), ShareGroupDescribeRequest),
+    "streams": (Api(api_keys.STREAMS_GROUP_DESCRIBE, 0, 1), StreamsGroupDescribeRequest),
 }
 """The API and the request for each type of group."""
 

@@ -19,8 +19,9 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import Link, connect
+from tautolog.client.protocol import EARLIEST, LATEST
 from tautolog.client.reading import groups, partitions
-from tautolog.client.reading.partitions import EARLIEST, LATEST, NOBODY, View
+from tautolog.client.reading.partitions import NOBODY, View
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.text import count
 

@@ -9,7 +9,9 @@ from typing import Any, Final
 import attrs
 
 from tautolog.client.link import Link, Unanswered, Unsupported
+from tautolog.client.protocol import LATEST, LIST_OFFSETS, Api
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages import describe_quorum as quorum
 from tautolog.core.messages.describe_cluster import DescribeClusterRequest
 from tautolog.core.messages.describe_log_dirs import DescribeLogDirsRequest
@@ -17,15 +19,13 @@ from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffset
 from tautolog.core.messages.metadata import MetadataResponse
 from tautolog.core.topic_partition import TopicPartition
 
-LIST_OFFSETS: Final = 2, 2, 7
-DESCRIBE_LOG_DIRS: Final = 35, 1, 4
-DESCRIBE_QUORUM: Final = 55, 0, 1
-DESCRIBE_CLUSTER: Final = 60, 2, 2
+DESCRIBE_LOG_DIRS: Final = Api(api_keys.DESCRIBE_LOG_DIRS, 1, 4)
+DESCRIBE_QUORUM: Final = Api(api_keys.DESCRIBE_QUORUM, 0, 1)
+DESCRIBE_CLUSTER: Final = Api(api_keys.DESCRIBE_CLUSTER, 2, 2)
 NOBODY: Final = -1
 """The active controller if there is none, because most controllers are down."""
 CONSUMER, ANY_REPLICA = -1, -2
 """The replica id of a consumer, and that of a tool that asks any replica for its end offset."""
-LATEST, EARLIEST = -1, -2
 AT_ONCE: Final = 1000
 """The number of partitions in one request. A larger request would delay the other clients of the broker."""
 

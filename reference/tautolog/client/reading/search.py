@@ -16,17 +16,17 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
+from tautolog.client import batches
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link
 from tautolog.client.positions import Position
+from tautolog.client.protocol import EARLIEST, FETCH_BY_NAME, LATEST
 from tautolog.client.reading import partitions
-from tautolog.client.reading.fetching import FETCH
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from tautolog.core.records.batch import Batch
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Record, batch_records
-from tautolog.wire import fetched
 
 PAGE: Final = 50
 SECONDS: Final = 3.0
@@ -136,8 +136,8 @@ class Search:
         leaders = {at: node for at, node in partitions.leaders(metadata).items() if query.partition in {None, at[1]}}
         if not leaders:
             raise Failed(f"topic {query.topic} has no partition {query.partition}")
-        starts = partitions.offsets(link, leaders, partitions.EARLIEST)
-        ends = partitions.offsets(link, leaders, partitions.LATEST, committed=True)
+        starts = partitions.offsets(link, leaders, EARLIEST)
+        ends = partitions.offsets(link, leaders, LATEST, committed=True)
         kind, value = query.start
         at_time = partitions.offsets(link, leaders, max(0, value)) if kind == "time" else starts
         scans = {}
@@ -234,7 +234,7 @@ def whole(link: Link, topic: str, places: Iterable[tuple[int, int]]) -> Iterator
 
 def _fetch(link: Link, leader: int, topic: str, wanted: list[FetchPartition]) -> list[PartitionData]:
     body = FetchRequest(max_bytes=FETCH_BYTES, isolation_level=1, topics=[FetchTopic(topic, partitions=wanted)])
-    answer = link.ask(leader, FETCH, body)
+    answer = link.ask(leader, FETCH_BY_NAME, body)
     parts = [data for one in answer.responses for data in one.partitions]
     for error in {answer.error_code, *(data.error_code for data in parts)} - {0, ErrorCode.OFFSET_OUT_OF_RANGE}:
         raise Failed(link.cluster.refusal(f"topic {topic}", error, None))
@@ -245,7 +245,7 @@ def _fetch(link: Link, leader: int, topic: str, wanted: list[FetchPartition]) ->
 
 def _batches(data: PartitionData) -> Iterator[tuple[Batch, bool]]:
     try:
-        yield from fetched.batches(data)
+        yield from batches.headers(data)
     except RecordsError as error:
         raise Failed(f"partition {data.partition_index} cannot be read: {error}") from None
 

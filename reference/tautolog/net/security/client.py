@@ -5,16 +5,9 @@ from __future__ import annotations
 import base64
 import json
 import secrets
-from collections.abc import Generator
-from typing import Any, Final
+from typing import Final
 from urllib.parse import quote_plus, unquote, urlencode, urlsplit
 
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.api_keys import SASL_AUTHENTICATE, SASL_HANDSHAKE
-from tautolog.core.messages.sasl_authenticate import SaslAuthenticateRequest
-from tautolog.core.messages.sasl_handshake import SaslHandshakeRequest
-from tautolog.core.security import scram
-from tautolog.core.security.scram import LoginError
 from tautolog.net.security import tls
 from tautolog.net.security.settings import (
     MAX_FILE_BYTES,
@@ -26,13 +19,11 @@ from tautolog.net.security.settings import (
     jaas_options,
     read_file,
 )
+from tautolog.wire import sasl
 
 MECHANISMS: Final = (PLAIN, "SCRAM-SHA-256", "SCRAM-SHA-512", OAUTHBEARER)
 TOKEN_URL: Final = "sasl.oauthbearer.token.endpoint.url"  # noqa: S105  # the name of a config
 HTTP_SECONDS: Final = 10.0
-
-Requests = Generator[tuple[int, int, Message], Any, None]
-"""Yields the key, the version and the body of each request, and receives its answer."""
 
 
 class ClientSecurity:
@@ -56,33 +47,16 @@ class ClientSecurity:
         elif not (self.user and self.password):
             raise SettingsError(f"{self.mechanism} needs a username and a password in sasl.jaas.config")
 
-    def login(self) -> Requests:
+    def login(self) -> sasl.Requests:
         """Log in, if the protocol has SASL. Raises `LoginError`."""
-        if self.mechanism is None:
-            return
-        answer = yield SASL_HANDSHAKE, 1, SaslHandshakeRequest(self.mechanism)
-        if answer.error_code:
-            raise LoginError(
-                f"it does not accept {self.mechanism}; its mechanisms: {', '.join(answer.mechanisms) or 'none'}"
+        if self.mechanism == OAUTHBEARER:
+            yield from sasl.login(self.mechanism, None, sasl.with_token(self.token(), {}))
+        elif self.mechanism is not None:
+            yield from sasl.login(
+                self.mechanism,
+                self.user,
+                sasl.with_password(self.mechanism, self.user, self.password, secrets.token_hex(16)),
             )
-        exchange = self._exchange()
-        message = next(exchange)
-        while not (answer := (yield SASL_AUTHENTICATE, 0, SaslAuthenticateRequest(message))).error_code:
-            try:
-                message = exchange.send(bytes(answer.auth_bytes))
-            except StopIteration:
-                return
-        what = "the token" if self.mechanism == OAUTHBEARER else f"the user {self.user} or its password"
-        raise LoginError(f"it refuses {what}")
-
-    def _exchange(self) -> Generator[bytes, bytes, None]:
-        if self.mechanism in scram.BY_NAME:
-            yield from scram.BY_NAME[self.mechanism].client(self.user, self.password, secrets.token_hex(16).encode())
-        elif self.mechanism == OAUTHBEARER:
-            if (yield f"n,,\x01auth=Bearer {self.token()}\x01\x01".encode()):
-                yield b"\x01"  # the answer describes an error, and the broker waits for this confirmation
-        else:
-            yield f"\0{self.user}\0{self.password}".encode()
 
     def token(self) -> str:
         """Get a token for OAUTHBEARER: from a file, or with the client credentials grant of OAuth (RFC 6749)."""

@@ -1,0 +1,31 @@
+"""What a run of a worker is told to do. `Worker` collects it, and the code that runs sees only this."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Literal
+
+import attrs
+
+from tautolog.worker.subscription import Subscription
+
+Guarantee = Literal["at-least-once", "lease", "inbox", "transactional"]
+
+
+@attrs.frozen(kw_only=True)
+class Options:
+    """The arguments of `Worker`, which describes them, and its handlers by topic."""
+
+    group: str
+    bootstrap: str
+    store: str
+    guarantee: Guarantee
+    scale: int | str
+    metrics: str | None
+    concurrency: int
+    in_flight: int
+    in_flight_bytes: int
+    stop_seconds: float
+    history: str | None
+    kafka: Mapping[str, Any]
+    subscriptions: Mapping[str, Subscription]
