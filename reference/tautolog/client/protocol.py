@@ -28,8 +28,8 @@ class Api(NamedTuple):
 
     @property
     def name(self) -> str:
-        """Kafka's name of the request."""
-        return api_keys.NAMES[self.key]
+        """Kafka's name of the request, such as ListOffsets."""
+        return api_keys.NAMES[self.key].title().replace("_", "")
 
 
 METADATA: Final = Api(api_keys.METADATA, 4, 12)

@@ -13,6 +13,11 @@ from tautolog.client.reading import search
 from tautolog.core.records.record import Record
 
 
+@pytest.fixture(scope="session")
+def served(serve_session):
+    return serve_session({"log.retention.ms": "-1"})  # the records have times in 1970
+
+
 @pytest.fixture(scope="module")
 def link(served):
     with connect(Cluster(served.bootstrap, {}), 60_000) as opened:

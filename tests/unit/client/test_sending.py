@@ -1,0 +1,24 @@
+"""A sender gives up after its timeout."""
+
+from unittest.mock import Mock
+
+import pytest
+from kafka.errors import KafkaTimeoutError
+
+from tautolog.client.errors import Failed
+from tautolog.client.sending import FLUSH_SECONDS, Sender
+
+
+def test_timeout_of_a_sender_does_not_begin_again_for_each_batch():
+    waited = 0
+
+    def flush(timeout):
+        nonlocal waited
+        if waited < 50 < waited + timeout:  # the first batch ends after 50 s, and the second one never
+            waited = 50
+        waited += timeout
+        raise KafkaTimeoutError
+
+    with pytest.raises(Failed, match="did not acknowledge all records"):
+        Sender(Mock(flush=flush), Mock(), "orders").finish()
+    assert waited == FLUSH_SECONDS
