@@ -19,7 +19,8 @@ from pathlib import Path
 
 from support.group_world import GroupWorld
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.records import GroupKey, read_key
+from tautolog.core.groups.loading import read_key
+from tautolog.core.groups.records import GroupKey
 from tautolog.core.messages.delete_groups import DeleteGroupsRequest
 from tautolog.core.messages.describe_groups import DescribeGroupsRequest
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest

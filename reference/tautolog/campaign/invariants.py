@@ -21,7 +21,8 @@ import attrs
 
 from tautolog.core.broker import Broker
 from tautolog.core.groups.consumer.group import ConsumerGroup
-from tautolog.core.groups.records import OffsetKey, read_key, read_offset
+from tautolog.core.groups.loading import read_key
+from tautolog.core.groups.records import OffsetKey, read_offset
 from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, by_subtopology
 from tautolog.core.metadata.names import OFFSETS_TOPIC

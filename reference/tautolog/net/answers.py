@@ -8,19 +8,36 @@ one peer.
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.api_keys import API_VERSIONS, PRODUCE
+from tautolog.net.meter import Timing
 from tautolog.wire.codec import encode_response
-
-if TYPE_CHECKING:
-    from tautolog.net.connection import Connection
-    from tautolog.net.meter import Timing
 
 MOST_WAITING: Final = 512
 """The maximum number of requests of one connection without an answer."""
+
+
+class Asker(Protocol):
+    """The connection on which a request came."""
+
+    @property
+    def muted_ms(self) -> int:
+        """How long the client must still wait because of a quota."""
+
+    def continue_soon(self) -> None:
+        """A request that was held back may be served now."""
+
+    def answered(self) -> None:
+        """An answer is ready."""
+
+    def refuse(self, reason: str) -> None:
+        """End the connection, because an answer cannot be encoded."""
+
+    def abandon(self) -> None:
+        """End the connection after a bug."""
 
 
 class OpenRequest:
@@ -28,7 +45,7 @@ class OpenRequest:
 
     __slots__ = ("answer_bytes", "connection", "correlation_id", "decided", "key", "timing", "version")
 
-    def __init__(self, connection: Connection, key: int, version: int, correlation_id: int) -> None:
+    def __init__(self, connection: Asker, key: int, version: int, correlation_id: int) -> None:
         self.connection = connection
         self.key = key
         self.version = version

@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Iterator
 from enum import Enum
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, cast
 
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.messages._base import Buffer
@@ -29,14 +29,11 @@ from tautolog.core.messages.fetch import FetchRequest
 from tautolog.core.node import Peer, Request
 from tautolog.core.ports import Instant
 from tautolog.net.answers import Answers, OpenRequest, Throttled, UnknownVersion
+from tautolog.net.listener import LINGER_MS, Listener
 from tautolog.net.meter import Sample
 from tautolog.net.receiving import ReceiveBuffer
 from tautolog.wire.codec import decode_request
 from tautolog.wire.frames import SIZE_BYTES
-
-if TYPE_CHECKING:
-    from tautolog.net.listener import Listener
-
 
 MOST_UNSERVED: Final = 64 * 1024
 """If requests of a peer have to wait and this many bytes are unserved, nothing more is read."""
@@ -46,8 +43,6 @@ TURN: Final = 64
 """The maximum number of requests in one turn. Then other connections have their turn."""
 JOINED: Final = 128 * 1024
 """Small answers up to this size are joined, and written with one call."""
-LINGER_MS: Final = 3000
-"""The time for a closed connection to send its last answers, and the time until an empty buffer is released."""
 SMALL_FETCH: Final = 256 * 1024
 """The most that a fetch returns while the sockets of the listener take too little."""
 

@@ -12,13 +12,12 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from functools import partial
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from tautolog.core.messages.api_keys import API_VERSIONS
 from tautolog.core.node import CONTROLLERS, Peer
 from tautolog.core.security import audit
 from tautolog.net.client_limits import ClientLimits
-from tautolog.net.connection import LINGER_MS, Connection
 from tautolog.net.node import Driver
 from tautolog.net.receiving import SHARED_BYTES
 
@@ -32,6 +31,8 @@ SWEPT_AT_ONCE: Final = 500
 """So many connections are checked in one callback, because all of them may have to be closed."""
 WARNINGS: Final = 100, 60_000
 """So many warnings about peers are logged in this time, because each peer could otherwise fill the disk."""
+LINGER_MS: Final = 3000
+"""The time for a closed connection to send its last answers, and the time until an empty buffer is released."""
 POLL_MS: Final = 250
 """The interval at which a stop checks whether the last answers are sent."""
 
@@ -47,7 +48,55 @@ class Limits(NamedTuple):
     """The file descriptors of the listener for nodes."""
 
 
-Accept = Callable[[Callable[[], Connection]], Awaitable[asyncio.AbstractServer]]
+class Served(Protocol):
+    """What a listener needs of a connection. `connection.Connection` explains the members."""
+
+    peer: Peer
+    last_key: int
+    last_ms: int
+    blocked_ms: int | None
+
+    @property
+    def name(self) -> str:
+        """The peer's address."""
+
+    @property
+    def closed(self) -> bool:
+        """Whether it has ended or is closing."""
+
+    @property
+    def unsent(self) -> int:
+        """The bytes that wait for the socket."""
+
+    def continue_soon(self) -> None:
+        """Take a turn."""
+
+    def mute(self, milliseconds: int) -> None:
+        """Serve nothing for this time."""
+
+    def sweep(self, now_ms: int, idle_ms: int) -> None:
+        """Close if idle."""
+
+    def refuse(self, reason: str) -> None:
+        """End because of a protocol error."""
+
+    def refuse_forwarded(self, reason: str) -> None:
+        """End only the open envelope."""
+
+    def stop(self) -> None:
+        """Serve no more requests."""
+
+    def finish(self) -> None:
+        """Wait for the peer to close."""
+
+    def close(self) -> None:
+        """End after the written answers."""
+
+    def abort(self) -> None:
+        """End at once."""
+
+
+Accept = Callable[[Callable[[], asyncio.BaseProtocol]], Awaitable[asyncio.AbstractServer]]
 """Starts to accept connections. For example `loop.create_server` with an address."""
 
 
@@ -69,10 +118,10 @@ class Listener:
         self.no_fetches = False
         """Whether fetches must wait."""
         self._unsent = 0
-        self._waiting: dict[Connection, None] = {}
+        self._waiting: dict[Served, None] = {}
         self._limits = limits
-        self._newest: OrderedDict[Connection, None] = OrderedDict()
-        self._connections: dict[int, Connection] = {}
+        self._newest: OrderedDict[Served, None] = OrderedDict()
+        self._connections: dict[int, Served] = {}
         self._server: asyncio.AbstractServer | None = None
         self._next_sweep: asyncio.TimerHandle | None = None
         self._none_left = asyncio.Event()
@@ -80,7 +129,7 @@ class Listener:
         if self.client_limits is not None:
             self.client_limits.add_listener(name, self._close_idle)
 
-    async def start(self, accept: Accept, connection: Callable[[Listener], Connection]) -> None:
+    async def start(self, accept: Accept, connection: Callable[[Listener], asyncio.BaseProtocol]) -> None:
         """Start to accept connections."""
         self._server = await accept(lambda: connection(self))
         self._sweep()
@@ -151,7 +200,7 @@ class Listener:
         if self._warnings <= most:
             self.say("warning", text)
 
-    def connected(self, connection: Connection) -> None:
+    def connected(self, connection: Served) -> None:
         """Add a connection, or close it if there are too many."""
         self._connections[connection.peer.connection] = connection
         if self.client_limits is not None and (limit := self.client_limits.admit(self.now(), connection.peer)):
@@ -170,7 +219,7 @@ class Listener:
                 connection.abort()
                 return
 
-    def disconnected(self, connection: Connection) -> None:
+    def disconnected(self, connection: Served) -> None:
         """Remove a connection that has ended."""
         self._waiting.pop(connection, None)
         self._newest.pop(connection, None)
@@ -193,7 +242,7 @@ class Listener:
                 connection.continue_soon()
             self._waiting.clear()
 
-    def hold(self, connection: Connection) -> None:
+    def hold(self, connection: Served) -> None:
         """Let a fetch of this connection wait. The connection gets a turn when fetches are served again."""
         self._waiting[connection] = None
 
@@ -203,7 +252,7 @@ class Listener:
         self._next_sweep = self.loop.call_later(every_ms / 1000, self._sweep)
         self._sweep_some(list(self._connections.values()), 0, no_fetches=self.no_fetches)
 
-    def _sweep_some(self, connections: list[Connection], first: int, *, no_fetches: bool) -> None:
+    def _sweep_some(self, connections: list[Served], first: int, *, no_fetches: bool) -> None:
         if first + SWEPT_AT_ONCE < len(connections):
             self.loop.call_later(
                 0.001, partial(self._sweep_some, connections, first + SWEPT_AT_ONCE, no_fetches=no_fetches)

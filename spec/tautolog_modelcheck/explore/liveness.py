@@ -14,9 +14,9 @@ from collections.abc import Iterable, Mapping, Sequence
 import attrs
 import networkx as nx
 
+from tautolog_modelcheck.explore.breadth_first import LIMIT, BreadthFirstSearch
 from tautolog_modelcheck.explore.compiled import Compiled, Predicate
 from tautolog_modelcheck.explore.ground import Ground
-from tautolog_modelcheck.explore.search import LIMIT, BreadthFirstSearch
 from tautolog_modelcheck.traces import Trace
 from tautolog_spec.language.models import Liveness, Model
 

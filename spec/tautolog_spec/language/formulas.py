@@ -8,12 +8,10 @@ because `a and b` or `x < y < z` would silently drop a part of the formula.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from enum import Enum
+from typing import Any, Protocol
 
 import attrs
-
-if TYPE_CHECKING:
-    from tautolog_spec.language.relations import Relation
 
 
 class LanguageError(Exception):
@@ -38,6 +36,22 @@ class Sort:
 
     def __str__(self) -> str:
         return self.name
+
+
+class Symbol(Protocol):
+    """What a formula knows of a relation. `relations.Relation` is the one that models use."""
+
+    @property
+    def name(self) -> str:
+        """The name in formulas and tables."""
+
+    @property
+    def sorts(self) -> tuple[Sort, ...]:
+        """The sorts of its arguments, in order."""
+
+    @property
+    def kind(self) -> Enum:
+        """Its purpose."""
 
 
 class Formula:
@@ -71,9 +85,7 @@ class Formula:
         )
 
     def __str__(self) -> str:
-        from tautolog_spec.language.words import formula_text  # noqa: PLC0415  # words.py imports this module
-
-        return formula_text(self)
+        return text_of(self, {})
 
 
 def _formula(value: object) -> Formula:
@@ -145,7 +157,7 @@ TRUE, FALSE = Truth(value=True), Truth(value=False)
 class Holds(Formula):
     """The relation contains this tuple, for example `log(replica, offset, epoch)`."""
 
-    relation: Relation
+    relation: Symbol
     arguments: tuple[Variable, ...]
 
 
@@ -307,7 +319,7 @@ def free_variables(formula: Formula) -> dict[Variable, None]:
     return found
 
 
-def relations_in(formula: Formula) -> dict[str, Relation]:
+def relations_in(formula: Formula) -> dict[str, Symbol]:
     """The relations that the formula uses, by name."""
     return {one.relation.name: one.relation for one in walk(formula) if isinstance(one, Holds)}
 
@@ -333,3 +345,53 @@ def resolve(formula: Formula, without: frozenset[str]) -> Formula:
         case Quantified(every=every, variables=variables, body=body):
             return Quantified(every, variables, resolve(body, without))
     return formula
+
+
+def text_of(formula: Formula, names: dict[Variable, str], level: int = 0) -> str:
+    """The formula in one line. Levels of precedence: 0 anything, 1 inside → or ↔, 2 inside ∧ or ∨, 3 under ¬."""
+    match formula:
+        case Truth(value=value):
+            return "true" if value else "false"
+        case Holds(relation=relation, arguments=arguments):
+            inside = ", ".join(_name(one, names) for one in arguments)
+            return f"{relation.name}({inside})" if arguments else relation.name
+        case Equal(left=left, right=right):
+            return f"{_name(left, names)} = {_name(right, names)}"
+        case AtMost(left=left, right=right):
+            return f"{_name(left, names)} ≤ {_name(right, names)}"
+        case Not(body=Equal(left=left, right=right)):
+            return f"{_name(left, names)} ≠ {_name(right, names)}"
+        case Not(body=AtMost(left=left, right=right)):
+            return f"{_name(right, names)} < {_name(left, names)}"
+        case Not(body=body):
+            return f"¬{text_of(body, names, 3)}"
+        case Junction(every=every, parts=parts):
+            return _wrap((" ∧ " if every else " ∨ ").join(text_of(part, names, 2) for part in parts), level >= 2)
+        case Implies(left=left, right=right):
+            return _wrap(f"{text_of(left, names, 1)} → {text_of(right, names, 1)}", level >= 1)
+        case Iff(left=left, right=right):
+            return _wrap(f"{text_of(left, names, 1)} ↔ {text_of(right, names, 1)}", level >= 1)
+        case Quantified(every=every, variables=variables, body=body):
+            inner = dict(names)
+            for one in variables:
+                inner[one] = _fresh(one.name, inner)
+            bound = ", ".join(f"{inner[one]}: {one.sort}" for one in variables)
+            return _wrap(f"{'∀' if every else '∃'} {bound}. {text_of(body, inner, 0)}", level >= 1)
+        case FixDependent(fix=fix, fixed=fixed, broken=broken):
+            return f"[with {fix}: {text_of(fixed, names, 0)}; without: {text_of(broken, names, 0)}]"
+    raise AssertionError(type(formula))
+
+
+def _name(variable: Variable, names: dict[Variable, str]) -> str:
+    return names.get(variable, variable.name)
+
+
+def _fresh(name: str, names: dict[Variable, str]) -> str:
+    taken = set(names.values())
+    while name in taken:
+        name += "′"
+    return name
+
+
+def _wrap(text: str, parentheses: bool) -> str:  # noqa: FBT001  # the name of the function explains the argument
+    return f"({text})" if parentheses else text

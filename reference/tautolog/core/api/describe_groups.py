@@ -44,7 +44,7 @@ def _describe(broker: Services, version: int, group_id: str) -> DescribedGroup:
     error = broker.groups.journal.check(group_id)
     if error:
         return DescribedGroup(error, group_id=group_id)
-    group = broker.groups.groups.classic(group_id)
+    group = broker.groups.groups.of_type(ClassicGroup, group_id)
     if group is None:
         absent = DescribedGroup(group_id=group_id, group_state=GroupState.DEAD.value)
         if version >= 6:

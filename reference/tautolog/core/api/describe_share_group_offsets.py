@@ -13,6 +13,7 @@ from typing import cast
 from tautolog.core.api._repeats import Level, once, too_often
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.epoch_member import by_topic
+from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.share.offsets import Start, Starts
 from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.messages.describe_share_group_offsets import (
@@ -69,7 +70,7 @@ def _topics(broker: Services, wanted: DescribeShareGroupOffsetsRequestGroup) -> 
     """Return the partitions to describe, by topic."""
     if wanted.topics is not None:
         return {topic.topic_name: topic.partitions for topic in once(wanted.topics, _TOPICS)}
-    group = broker.groups.groups.share(wanted.group_id)
+    group = broker.groups.groups.of_type(ShareGroup, wanted.group_id)
     if group is None:
         return {}
     known = group.partitions

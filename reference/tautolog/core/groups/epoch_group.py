@@ -5,7 +5,7 @@
     member epoch        the assignment epoch that a member has reached
 
 Each change is also a record. `unwritten` has the records that are not in the log yet. If they cannot be written, `undo` takes the changes
-back. `consumer_records`, `share_records` and `streams_records` have the formats.
+back. The `records` module of each type of group has the formats.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import ClassVar, Protocol
 
-from tautolog.core.groups.consumer.records import ConsumerKey, Kind
 from tautolog.core.groups.epoch_member import Assignment, Subscription
+from tautolog.core.groups.epoch_records import EpochKey, Kind
 from tautolog.core.groups.group import LAST_EPOCH, Group
 from tautolog.core.messages._base import Buffer
 from tautolog.core.protections import Protection
@@ -165,7 +165,7 @@ class EpochGroup(Group):
             self.assignments[member_id] = new
         self.unwritten.append(self.records.assignment_record(self.group_id, member_id, new))
 
-    def learn(self, key: ConsumerKey, raw: Buffer) -> None:
+    def learn(self, key: EpochKey, raw: Buffer) -> None:
         """Apply a record of this group that was read from the log. Raises `RecordsError` if it is damaged."""
         match key.kind:
             case Kind.EPOCH:

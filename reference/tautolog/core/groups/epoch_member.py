@@ -1,4 +1,4 @@
-"""The data of one member of a consumer group: its subscription and its assignment.
+"""The data of one member of a consumer, share or streams group: its subscription and its assignment.
 
 The values are immutable. A change replaces them, and each of them is one record in `__consumer_offsets`.
 """
@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from tautolog.core.groups.classic.members import Protocols
+from tautolog.core.groups.group import Protocols
 from tautolog.core.topic_partition import TopicIdPartition
 
 

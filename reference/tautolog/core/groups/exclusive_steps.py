@@ -10,6 +10,7 @@ from typing import TypeAlias, TypeVar
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
+from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.rebalances import Rebalances
 from tautolog.core.groups.epoch_member import LEFT, LEFT_FOR_A_MOMENT, NOTHING, Assignment, MemberState, Subscription
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
@@ -139,7 +140,7 @@ class ExclusiveSteps(HeartbeatSteps[G]):
 
     def _write(self, group: G) -> None:
         """See `HeartbeatSteps._write`. If the group was a classic one, its members must join again."""
-        before = self._groups.classic(group.group_id)
+        before = self._groups.of_type(ClassicGroup, group.group_id)
         super()._write(group)
         if before is not None:
             self._rebalances.close(before, ErrorCode.REBALANCE_IN_PROGRESS)

@@ -19,6 +19,10 @@ LAST_EPOCH: Final = 2**31 - 2**28
 """A generation or a group epoch starts again when it is above this number. So it always fits into its 32 bits."""
 
 
+Protocols = list[tuple[str, bytes]]
+"""The assignment protocols of a member, the preferred one first, each with the member's metadata."""
+
+
 class CommittedOffset(NamedTuple):
     """A committed offset: the next offset to read, the epoch of the record before it, and a note of the client.
 

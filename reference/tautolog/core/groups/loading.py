@@ -9,23 +9,26 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from tautolog.core.groups.classic.records import read_group
 from tautolog.core.groups.consumer.group import ConsumerGroup
-from tautolog.core.groups.consumer.records import ConsumerKey
+from tautolog.core.groups.consumer.records import read_consumer_key
 from tautolog.core.groups.epoch_group import EpochGroup
+from tautolog.core.groups.epoch_records import EpochKey
 from tautolog.core.groups.group import CommittedOffset, Group
-from tautolog.core.groups.records import GroupKey, OffsetKey, offset_key, read_group, read_key, read_offset
+from tautolog.core.groups.reader import Reader
+from tautolog.core.groups.records import GroupKey, OffsetKey, offset_key, read_offset
 from tautolog.core.groups.share.group import ShareGroup
-from tautolog.core.groups.share.records import ShareKey
+from tautolog.core.groups.share.records import ShareKey, read_share_key
 from tautolog.core.groups.streams.group import StreamsGroup
-from tautolog.core.groups.streams.records import StreamsKey
+from tautolog.core.groups.streams.records import StreamsKey, read_streams_key
 from tautolog.core.messages._base import Buffer
 from tautolog.core.protections import Protection
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.replay import Replay
 from tautolog.core.slices import RECORD, Work
 
-_GROUP_CLASSES: Final[dict[type[ConsumerKey], type[EpochGroup]]] = {
-    ConsumerKey: ConsumerGroup,
+_GROUP_CLASSES: Final[dict[type[EpochKey], type[EpochGroup]]] = {
+    EpochKey: ConsumerGroup,
     ShareKey: ShareGroup,
     StreamsKey: StreamsGroup,
 }
@@ -100,7 +103,7 @@ class Loading:
             self._replay.skip(_described(log_offset, key), error)
         return None
 
-    def _add_to_group(self, log_offset: int, key: GroupKey | ConsumerKey, value: Buffer) -> None:
+    def _add_to_group(self, log_offset: int, key: GroupKey | EpochKey, value: Buffer) -> None:
         group: Group
         last = log_offset
         if isinstance(key, GroupKey):
@@ -114,9 +117,20 @@ class Loading:
         self._found.setdefault(key.group_id, {})[type(group)] = max(last, log_offset), group
 
 
-def _described(log_offset: int, key: OffsetKey | GroupKey | ConsumerKey | None) -> str:
+def _described(log_offset: int, key: OffsetKey | GroupKey | EpochKey | None) -> str:
     if isinstance(key, OffsetKey):
         return (
             f"the committed offset of group {key.group_id[:200]!r} for {key.topic[:249]!r}, partition {key.partition},"
         )
     return f"the record at offset {log_offset}" + ("" if key is None else f" of group {key.group_id[:200]!r}")
+
+
+def read_key(raw: Buffer) -> OffsetKey | GroupKey | EpochKey | None:
+    """Decode the key of a record. Return None if its type is unknown. Raises `RecordsError`."""
+    reader = Reader(raw)
+    kind = reader.int16()
+    if kind in {0, 1}:
+        return OffsetKey(reader.string(), reader.string(), reader.int32())
+    if kind == 2:
+        return GroupKey(reader.string())
+    return read_share_key(kind, reader) or read_streams_key(kind, reader) or read_consumer_key(kind, reader)

@@ -2,33 +2,18 @@
 
 from __future__ import annotations
 
-from tautolog.core.groups.classic.group import ClassicGroup
-from tautolog.core.groups.consumer.group import ConsumerGroup
+from typing import TypeVar
+
 from tautolog.core.groups.group import Group
-from tautolog.core.groups.share.group import ShareGroup
-from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.partitioned import Partitioned
+
+G = TypeVar("G", bound=Group)
 
 
 class Groups(Partitioned[str, Group]):
     """All groups that this broker coordinates."""
 
-    def classic(self, group_id: str) -> ClassicGroup | None:
-        """Return the group if it uses the classic protocol."""
+    def of_type(self, kind: type[G], group_id: str) -> G | None:
+        """Return the group if it has this type."""
         group = self.get(group_id)
-        return group if isinstance(group, ClassicGroup) else None
-
-    def consumer(self, group_id: str) -> ConsumerGroup | None:
-        """Return the group if it uses the protocol of KIP-848."""
-        group = self.get(group_id)
-        return group if isinstance(group, ConsumerGroup) else None
-
-    def share(self, group_id: str) -> ShareGroup | None:
-        """Return the group if it is a share group."""
-        group = self.get(group_id)
-        return group if isinstance(group, ShareGroup) else None
-
-    def streams(self, group_id: str) -> StreamsGroup | None:
-        """Return the group if it is a streams group."""
-        group = self.get(group_id)
-        return group if isinstance(group, StreamsGroup) else None
+        return group if isinstance(group, kind) else None

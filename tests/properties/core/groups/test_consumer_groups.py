@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from support.consumer_members import ConsumerMember, described, settle
 from support.group_world import GroupWorld
 from tautolog.core.groups.assignors import ASSIGNORS
+from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.protections import Protection
 
 NAMES = "abcd"
@@ -64,7 +65,7 @@ class Group:
 
     def check(self):
         """No two members of the group own the same partition, and a commit of a lost partition is refused."""
-        group = self.world.groups.groups.consumer("g")
+        group = self.world.groups.groups.of_type(ConsumerGroup, "g")
         current = [member for name, member in self.members.items() if group and name in group.members and member.epoch]
         owned = [place for member in current for place in member.owned]
         assert len(owned) == len(set(owned)), "two members own one partition"

@@ -12,19 +12,11 @@ from hypothesis import strategies as st
 from support.group_transcript import subscription
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.members import Member
+from tautolog.core.groups.classic.records import group_value, read_group
 from tautolog.core.groups.classic.subscription import topics_of
 from tautolog.core.groups.group import CommittedOffset
-from tautolog.core.groups.records import (
-    GroupKey,
-    OffsetKey,
-    group_key,
-    group_value,
-    offset_key,
-    offset_value,
-    read_group,
-    read_key,
-    read_offset,
-)
+from tautolog.core.groups.loading import read_key
+from tautolog.core.groups.records import GroupKey, OffsetKey, group_key, offset_key, offset_value, read_offset
 from tautolog.core.journal import partition_of
 from tautolog.core.records.errors import RecordsError
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tautolog.core.groups.records import read_key
+from tautolog.core.groups.loading import read_key
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.share.records import ShareKey
 from tautolog.core.records.errors import RecordsError

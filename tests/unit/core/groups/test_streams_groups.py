@@ -11,8 +11,8 @@ from support.group_world import GroupWorld
 from support.permissions import GuardedBroker, creating, peer_of
 from support.streams_members import StreamsMember, word_count
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.consumer.records import encode_key
-from tautolog.core.groups.records import read_key
+from tautolog.core.groups.epoch_records import encode_key
+from tautolog.core.groups.loading import read_key
 from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.groups.streams.tasks import STANDBY, Candidate, assign_tasks, task
 from tautolog.core.groups.streams.topology import StatusCode

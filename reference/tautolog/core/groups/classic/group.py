@@ -20,9 +20,9 @@ from enum import Enum
 from typing import ClassVar, Final
 
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.classic.members import Member, Protocols
+from tautolog.core.groups.classic.members import Member
 from tautolog.core.groups.classic.subscription import owned_by, read_assignment, topics_of
-from tautolog.core.groups.group import CONSUMER, LAST_EPOCH, Group
+from tautolog.core.groups.group import CONSUMER, LAST_EPOCH, Group, Protocols
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.timers import Timer
 

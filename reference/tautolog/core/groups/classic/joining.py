@@ -22,11 +22,12 @@ from tautolog.core.groups.classic.applicant import Applicant
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.members import Member
 from tautolog.core.groups.classic.rebalances import NEW_MEMBER_WAIT_MS, Rebalances
+from tautolog.core.groups.classic.records import group_value
 from tautolog.core.groups.consumer.classic_members import ClassicMembers
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import Group
-from tautolog.core.groups.records import group_key, group_value, too_long
+from tautolog.core.groups.records import group_key, too_long
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.groups.table import Groups

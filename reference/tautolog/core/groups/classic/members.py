@@ -1,4 +1,4 @@
-"""One member of a group: its data, its assignment, and its waiting requests.
+"""One member of a classic group: its data, its assignment, and its waiting requests.
 
 This module has only data. The rules are in `group` and `rebalances`.
 """
@@ -7,11 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Container
 
+from tautolog.core.groups.group import Protocols
 from tautolog.core.node import Token
 from tautolog.core.timers import Timer
-
-Protocols = list[tuple[str, bytes]]
-"""The assignment protocols of a member, the preferred one first, each with the member's metadata."""
 
 
 class Parked:

@@ -14,9 +14,10 @@ from tautolog.core.groups.classic.answers import sync_refused, synchronized
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.members import Parked
 from tautolog.core.groups.classic.rebalances import Rebalances
+from tautolog.core.groups.classic.records import group_value
 from tautolog.core.groups.consumer.classic_members import ClassicMembers
 from tautolog.core.groups.consumer.group import ConsumerGroup
-from tautolog.core.groups.records import group_key, group_value
+from tautolog.core.groups.records import group_key
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import TOO_LARGE, Journal
 from tautolog.core.messages.heartbeat import HeartbeatRequest
@@ -53,7 +54,7 @@ class Membership:
         mixed = self._mixed(body.group_id)
         if mixed is not None:
             return self._classic_members.sync(mixed, body)
-        group = self._groups.classic(body.group_id)
+        group = self._groups.of_type(ClassicGroup, body.group_id)
         error = self._check(body.group_id, group, body.member_id, body.group_instance_id, body.generation_id)
         if error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
             error = ErrorCode.REBALANCE_IN_PROGRESS  # as in Kafka: clients treat the other error as fatal here
@@ -99,7 +100,7 @@ class Membership:
         mixed = self._mixed(body.group_id)
         if mixed is not None:
             return self._classic_members.heartbeat(mixed, body)
-        group = self._groups.classic(body.group_id)
+        group = self._groups.of_type(ClassicGroup, body.group_id)
         error = self._check(body.group_id, group, body.member_id, body.group_instance_id, body.generation_id)
         if error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
             return ErrorCode.NONE  # the group is not loaded yet: accept the heartbeat, as Kafka does
@@ -121,7 +122,7 @@ class Membership:
             MemberResponse(leaver.member_id, leaver.group_instance_id, self._leave(group_id, leaver))
             for leaver in leavers
         ]
-        group = self._groups.classic(group_id)
+        group = self._groups.of_type(ClassicGroup, group_id)
         if group is not None and not all(result.error_code for result in results):
             self._rebalance_after_leaving(group)
         if version >= 3:
@@ -133,7 +134,7 @@ class Membership:
         mixed = self._mixed(group_id)
         if mixed is not None:
             return self._classic_members.leave(mixed, member_id, instance_id)
-        group = self._groups.classic(group_id)
+        group = self._groups.of_type(ClassicGroup, group_id)
         if group is None:
             return ErrorCode.UNKNOWN_MEMBER_ID
         if not member_id and instance_id is not None:
@@ -156,7 +157,7 @@ class Membership:
 
     def _mixed(self, group_id: str) -> ConsumerGroup | None:
         """Return the group if it is a consumer group, which may have classic members."""
-        return None if self._journal.check(group_id) else self._groups.consumer(group_id)
+        return None if self._journal.check(group_id) else self._groups.of_type(ConsumerGroup, group_id)
 
     def _check(
         self, group_id: str, group: ClassicGroup | None, member_id: str, instance_id: str | None, generation: int

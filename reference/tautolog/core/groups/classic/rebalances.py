@@ -1,4 +1,4 @@
-"""The rebalances of groups, from one generation to the next.
+"""The rebalances of classic groups, from one generation to the next.
 
 Only this module changes the state of a group and sets its timers. All timers use the monotonic clock:
 
@@ -21,7 +21,8 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.answers import in_version, join_refused, joined, sync_refused, synchronized
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.members import Member, Parked
-from tautolog.core.groups.records import group_key, group_value
+from tautolog.core.groups.classic.records import group_value
+from tautolog.core.groups.records import group_key
 from tautolog.core.journal import Journal
 from tautolog.core.messages.join_group import JoinGroupResponse
 from tautolog.core.messages.sync_group import SyncGroupResponse

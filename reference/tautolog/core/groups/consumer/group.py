@@ -15,6 +15,7 @@ from tautolog.core.groups.consumer import records as consumer_records
 from tautolog.core.groups.consumer.searches import Search
 from tautolog.core.groups.epoch_group import count
 from tautolog.core.groups.epoch_member import Subscription
+from tautolog.core.groups.epoch_records import EpochKey, Kind
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import CONSUMER
 from tautolog.core.messages._base import Buffer
@@ -82,9 +83,9 @@ class ConsumerGroup(ExclusiveGroup):
             self.matches[pattern] = topics
         self.unwritten.append(consumer_records.matches_record(self.group_id, pattern, topics, wall_ms))
 
-    def learn(self, key: consumer_records.ConsumerKey, raw: Buffer) -> None:
+    def learn(self, key: EpochKey, raw: Buffer) -> None:
         """See `EpochGroup.learn`."""
-        if key.kind is consumer_records.Kind.MATCHES:
+        if key.kind is Kind.MATCHES:
             self.set_matches(key.name, consumer_records.read_matches(raw))
         else:
             super().learn(key, raw)

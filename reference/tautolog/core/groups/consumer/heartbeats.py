@@ -14,6 +14,7 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.assignors import ASSIGNORS, Readers, Target
 from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.rebalances import Rebalances
+from tautolog.core.groups.classic.records import group_value
 from tautolog.core.groups.consumer import patterns
 from tautolog.core.groups.consumer.conversion import can_downgrade, downgraded, upgraded
 from tautolog.core.groups.consumer.group import ConsumerGroup
@@ -22,7 +23,7 @@ from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import Assignment, Subscription, by_topic
 from tautolog.core.groups.exclusive_steps import ExclusiveSteps, identity, invalid_identity
 from tautolog.core.groups.heartbeat_steps import JOINING, Configs, Refused
-from tautolog.core.groups.records import group_key, group_value, too_long
+from tautolog.core.groups.records import group_key, too_long
 from tautolog.core.groups.sessions import Sessions
 from tautolog.core.groups.table import Groups
 from tautolog.core.journal import TOO_LARGE, Journal

@@ -9,19 +9,29 @@ A key has a 16-bit type, the group id, and for some types the id of a member or 
     8   the current assignment of a member
     16  the topics that match a regular expression
 
-`share_records` has the records of share groups. The parts that both have in common are here.
-
 Kafka has another hash. After a move from Kafka to Tautolog or back, each group computes its target assignment once more.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from enum import IntEnum
+from collections.abc import Iterable
 from struct import Struct
-from typing import Final, NamedTuple
+from typing import Final
 
+from tautolog.core.groups import epoch_records
 from tautolog.core.groups.epoch_member import Assignment, ClassicMember, MemberState, Subscription
+from tautolog.core.groups.epoch_records import (
+    EpochKey,
+    Kind,
+    assignment_epoch_value,
+    encode_key,
+    end_with_tag,
+    read_topic_partitions,
+    target_value,
+    value_reader,
+    write_texts,
+    write_topic_partitions,
+)
 from tautolog.core.groups.reader import Reader
 from tautolog.core.messages._base import Buffer
 from tautolog.core.records.errors import RecordsError
@@ -29,56 +39,19 @@ from tautolog.core.records.record import Pair
 from tautolog.core.records.varint import write_compact_bytes, write_compact_string, write_unsigned
 from tautolog.core.topic_partition import TopicIdPartition
 
-_INT16: Final = Struct(">h")
 _INT32: Final = Struct(">i")
 _INT64: Final = Struct(">q")
 _VERSION: Final = b"\0\0"
 
 
-class Kind(IntEnum):
-    """The content of a record. The numbers are the types of the keys of consumer groups."""
-
-    EPOCH = 3
-    MEMBER = 5
-    ASSIGNMENT_EPOCH = 6
-    TARGET = 7
-    ASSIGNMENT = 8
-    SHARE_PARTITIONS = 15
-    """Only share groups have this."""
-    MATCHES = 16
-    TOPOLOGY = 23
-    """Only streams groups have this."""
-
-
-class ConsumerKey(NamedTuple):
-    """A key. `name` is a member id, a regular expression, or empty."""
-
-    kind: Kind
-    group_id: str
-    name: str
-
-
 # -- writing
-
-
-def encode_key(kind: int, group_id: str, name: str | None = None) -> bytes:
-    """Encode a key with this type."""
-    texts = [text.encode() for text in (group_id, name) if text is not None]
-    return _INT16.pack(kind) + b"".join(_INT16.pack(len(text)) + text for text in texts)
-
-
-def _tagged(out: bytearray, value: bytes) -> None:
-    """End a structure with one tagged field, tag 0."""
-    out += b"\1\0"
-    write_unsigned(out, len(value))
-    out += value
 
 
 def epoch_record(group_id: str, epoch: int, topics_hash: int) -> Pair:
     """The group epoch."""
     out = bytearray(_VERSION + _INT32.pack(epoch))
     if topics_hash:
-        _tagged(out, _INT64.pack(topics_hash))
+        end_with_tag(out, _INT64.pack(topics_hash))
     else:
         out.append(0)
     return encode_key(Kind.EPOCH, group_id), bytes(out)
@@ -96,9 +69,8 @@ def member_record(group_id: str, member_id: str, member: Subscription | None) ->
     write_compact_string(out, member.pattern)
     out += _INT32.pack(member.rebalance_timeout_ms)
     write_compact_string(out, member.assignor)
-    _tagged(
-        out, b"\0" if member.classic is None else _classic(member.classic)
-    )  # without it, Kafka reads a classic member
+    # Without this field, Kafka reads a classic member.
+    end_with_tag(out, b"\0" if member.classic is None else _classic(member.classic))
     return key, bytes(out)
 
 
@@ -115,20 +87,12 @@ def _classic(member: ClassicMember) -> bytes:
 
 def assignment_epoch_record(group_id: str, epoch: int, wall_ms: int) -> Pair:
     """The assignment epoch."""
-    out = bytearray(_VERSION + _INT32.pack(epoch))
-    _tagged(out, _INT64.pack(wall_ms))
-    return encode_key(Kind.ASSIGNMENT_EPOCH, group_id), bytes(out)
+    return encode_key(Kind.ASSIGNMENT_EPOCH, group_id), assignment_epoch_value(epoch, wall_ms)
 
 
 def target_record(group_id: str, member_id: str, partitions: Iterable[TopicIdPartition] | None) -> Pair:
     """The target assignment of a member, or a tombstone."""
-    key = encode_key(Kind.TARGET, group_id, member_id)
-    if partitions is None:
-        return key, None
-    out = bytearray(_VERSION)
-    write_topic_partitions(out, dict.fromkeys(partitions, 0), with_epochs=False)
-    out.append(0)
-    return key, bytes(out)
+    return encode_key(Kind.TARGET, group_id, member_id), target_value(partitions)
 
 
 def assignment_record(group_id: str, member_id: str, current: Assignment | None) -> Pair:
@@ -161,59 +125,19 @@ def group_tombstones(group_id: str) -> list[Pair]:
     return [(encode_key(Kind.ASSIGNMENT_EPOCH, group_id), None), (encode_key(Kind.EPOCH, group_id), None)]
 
 
-def write_texts(out: bytearray, texts: tuple[str, ...]) -> None:
-    """Write an array of strings."""
-    write_unsigned(out, len(texts) + 1)
-    for text in texts:
-        write_compact_string(out, text)
-
-
-def write_topic_partitions(out: bytearray, partitions: Mapping[TopicIdPartition, int], *, with_epochs: bool) -> None:
-    """Write partitions, grouped by topic. The tagged field has their epochs (KIP-1251)."""
-    topics: dict[bytes, list[tuple[int, int]]] = {}
-    for (topic_id, index), epoch in sorted(partitions.items()):
-        topics.setdefault(topic_id, []).append((index, epoch))
-    write_unsigned(out, len(topics) + 1)
-    for topic_id, parts in topics.items():
-        out += topic_id
-        write_unsigned(out, len(parts) + 1)
-        out += b"".join(_INT32.pack(index) for index, _ in parts)
-        if with_epochs:
-            epochs = bytearray()
-            write_unsigned(epochs, len(parts) + 1)
-            epochs += b"".join(_INT32.pack(epoch) for _, epoch in parts)
-            _tagged(out, bytes(epochs))
-        else:
-            out.append(0)
-
-
 # -- reading: each of these functions raises `RecordsError` if the value is damaged
 
 
-def read_consumer_key(kind: int, reader: Reader) -> ConsumerKey | None:
+def read_consumer_key(kind: int, reader: Reader) -> EpochKey | None:
     """Decode a key after its type. Return None if it is not a key of a consumer group."""
     if kind not in set(Kind):
         return None
     named = kind not in {Kind.EPOCH, Kind.ASSIGNMENT_EPOCH}
-    return ConsumerKey(Kind(kind), reader.string(), reader.string() if named else "")
+    return EpochKey(Kind(kind), reader.string(), reader.string() if named else "")
 
 
-def value_reader(raw: Buffer) -> Reader:
-    """Return a reader behind the version of a value."""
-    reader = Reader(raw)
-    reader.version()
-    reader.flexible = True
-    return reader
-
-
-def read_epoch(raw: Buffer) -> tuple[int, int]:
-    """Return the group epoch and the hash of the topics, or the assignment epoch and its time."""
-    reader = value_reader(raw)
-    return reader.int32(), int.from_bytes(reader.tagged().get(0, b"")[:8], "big", signed=True)
-
-
-read_assignment_epoch = read_epoch
-"""Both values have the same format."""
+read_epoch = read_assignment_epoch = epoch_records.read_epoch
+read_target = epoch_records.read_target
 
 
 def read_member(raw: Buffer) -> Subscription:
@@ -251,14 +175,6 @@ def _read_classic(raw: bytes) -> ClassicMember | None:
     return ClassicMember(session_timeout_ms, protocols)
 
 
-def read_target(raw: Buffer) -> frozenset[TopicIdPartition]:
-    """Decode a target assignment."""
-    reader = value_reader(raw)
-    partitions = frozenset(read_topic_partitions(reader))
-    reader.tagged()
-    return partitions
-
-
 def read_assignment(raw: Buffer) -> Assignment:
     """Decode a current assignment."""
     reader = value_reader(raw)
@@ -274,16 +190,3 @@ def read_matches(raw: Buffer) -> tuple[str, ...]:
     """Decode the topics that match a regular expression."""
     reader = value_reader(raw)
     return tuple(reader.string() for _ in range(reader.count()))
-
-
-def read_topic_partitions(reader: Reader) -> dict[TopicIdPartition, int]:
-    """Read partitions with their epochs. Kafka before 4.3 wrote none; they are read as 0, which allows commits of each epoch."""
-    partitions: dict[TopicIdPartition, int] = {}
-    for _ in range(reader.count()):
-        topic_id = reader.uuid()
-        parts = [reader.int32() for _ in range(reader.count())]
-        tagged = Reader(reader.tagged().get(0, b"\0"))
-        tagged.flexible = True
-        epochs = [tagged.int32() for _ in range(tagged.count())]
-        partitions.update(zip([(topic_id, part) for part in parts], epochs or [0] * len(parts), strict=False))
-    return partitions

@@ -14,9 +14,9 @@ from collections.abc import Set as AbstractSet
 from functools import partial
 from typing import ClassVar
 
-from tautolog.core.groups.consumer.records import ConsumerKey, Kind
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import NOTHING, Assignment
+from tautolog.core.groups.epoch_records import EpochKey, Kind
 from tautolog.core.groups.share import records as share_records
 from tautolog.core.groups.share.partitions import SharePartitions
 from tautolog.core.messages._base import Buffer
@@ -49,7 +49,7 @@ class ShareGroup(EpochGroup):
         self.partitions = partitions
         self.unwritten.append(share_records.partitions_record(self.group_id, partitions))
 
-    def learn(self, key: ConsumerKey, raw: Buffer) -> None:
+    def learn(self, key: EpochKey, raw: Buffer) -> None:
         """See `EpochGroup.learn`."""
         if key.kind is Kind.SHARE_PARTITIONS:
             self.set_partitions(share_records.read_partitions(raw))

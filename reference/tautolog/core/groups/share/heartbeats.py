@@ -271,7 +271,7 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
         return {topic_id for topic_id in group.partitions.names if topic_id not in self._metadata.image.by_id}
 
     def _remove_orphans(self, group_id: str) -> Attempt:
-        group, error = self._groups.share(group_id), ErrorCode.NONE
+        group, error = self._groups.of_type(ShareGroup, group_id), ErrorCode.NONE
         if group is not None and (gone := self._gone(group)):
             error = self.set_partitions(group, group.partitions.without(gone))
             yield 10 * RECORD + ENTRY * len(group.partitions.initialized)

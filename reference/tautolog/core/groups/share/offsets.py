@@ -143,7 +143,7 @@ class ShareOffsets:
         error = self._journal.check(group_id) if group_id else ErrorCode.INVALID_GROUP_ID
         if error:
             return error
-        group = self._groups.share(group_id)
+        group = self._groups.of_type(ShareGroup, group_id)
         if group is None:
             return ErrorCode.GROUP_ID_NOT_FOUND
         return group if group.is_empty() else ErrorCode.NON_EMPTY_GROUP

@@ -1,6 +1,6 @@
 """The records of share groups in `__consumer_offsets`, in the formats of Kafka 4.3. So Kafka's tools can read them.
 
-The keys are like those of consumer groups (`consumer_records`), with other types. All values have version 0:
+`epoch_records` has the form of the keys. All values have version 0:
 
     10  a member: who it is and what it subscribes to
     11  the group epoch, and a hash of the subscribed topics
@@ -16,9 +16,10 @@ from collections.abc import Iterable, Mapping
 from struct import Struct
 from typing import Final
 
-from tautolog.core.groups.consumer import records as consumer_records
-from tautolog.core.groups.consumer.records import (
-    ConsumerKey,
+from tautolog.core.groups import epoch_records
+from tautolog.core.groups.epoch_member import Assignment, MemberState, Subscription, by_topic
+from tautolog.core.groups.epoch_records import (
+    EpochKey,
     Kind,
     encode_key,
     read_topic_partitions,
@@ -26,7 +27,6 @@ from tautolog.core.groups.consumer.records import (
     write_texts,
     write_topic_partitions,
 )
-from tautolog.core.groups.epoch_member import Assignment, MemberState, Subscription, by_topic
 from tautolog.core.groups.reader import Reader
 from tautolog.core.groups.share.partitions import SharePartitions
 from tautolog.core.messages._base import Buffer
@@ -51,7 +51,7 @@ _KINDS: Final = {
 }
 
 
-class ShareKey(ConsumerKey):
+class ShareKey(EpochKey):
     """The key of a share group. `kind` says what the record stores."""
 
     __slots__ = ()
@@ -80,14 +80,12 @@ def member_record(group_id: str, member_id: str, member: Subscription | None) ->
 
 def assignment_epoch_record(group_id: str, epoch: int, wall_ms: int) -> Pair:
     """The assignment epoch."""
-    _, value = consumer_records.assignment_epoch_record(group_id, epoch, wall_ms)
-    return encode_key(_ASSIGNMENT_EPOCH, group_id), value
+    return encode_key(_ASSIGNMENT_EPOCH, group_id), epoch_records.assignment_epoch_value(epoch, wall_ms)
 
 
 def target_record(group_id: str, member_id: str, partitions: Iterable[TopicIdPartition] | None) -> Pair:
     """The target assignment of a member, or a tombstone."""
-    _, value = consumer_records.target_record(group_id, member_id, partitions)
-    return encode_key(_TARGET, group_id, member_id), value
+    return encode_key(_TARGET, group_id, member_id), epoch_records.target_value(partitions)
 
 
 def assignment_record(group_id: str, member_id: str, current: Assignment | None) -> Pair:
@@ -137,8 +135,8 @@ def _write_topics(out: bytearray, partitions: Iterable[TopicIdPartition], names:
 
 # -- reading: each of these functions raises `RecordsError` if the value is damaged
 
-read_assignment_epoch = consumer_records.read_assignment_epoch
-read_target = consumer_records.read_target
+read_assignment_epoch = epoch_records.read_epoch
+read_target = epoch_records.read_target
 
 
 def read_share_key(kind: int, reader: Reader) -> ShareKey | None:

@@ -13,8 +13,8 @@ from collections.abc import Set as AbstractSet
 from functools import partial
 from typing import ClassVar, Final
 
-from tautolog.core.groups.consumer.records import ConsumerKey, Kind
 from tautolog.core.groups.epoch_member import Assignment, Subscription
+from tautolog.core.groups.epoch_records import EpochKey, Kind
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.streams import records as streams_records
 from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, in_role, task
@@ -93,7 +93,7 @@ class StreamsGroup(ExclusiveGroup):
         if member is not None:
             self.threads.setdefault(member.process.process_id, {})[member_id] = None
 
-    def learn(self, key: ConsumerKey, raw: Buffer) -> None:
+    def learn(self, key: EpochKey, raw: Buffer) -> None:
         """See `EpochGroup.learn`."""
         if key.kind is Kind.TOPOLOGY:
             self.set_topology(streams_records.read_topology(raw))

@@ -16,9 +16,9 @@ from collections.abc import Iterable, Mapping
 from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 
-from tautolog.core.groups.consumer import records as consumer_records
-from tautolog.core.groups.consumer.records import ConsumerKey, Kind, encode_key
+from tautolog.core.groups import epoch_records
 from tautolog.core.groups.epoch_member import Assignment, MemberState, Process, Subscription
+from tautolog.core.groups.epoch_records import EpochKey, Kind, encode_key
 from tautolog.core.groups.reader import Reader, answerable
 from tautolog.core.groups.streams import topology as streams_topology
 from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, by_subtopology, task, tasks_in
@@ -42,7 +42,7 @@ _TYPES: Final = {
 _KINDS: Final = {number: kind for kind, number in _TYPES.items()}
 
 
-class StreamsKey(ConsumerKey):
+class StreamsKey(EpochKey):
     """The key of a streams group. `kind` says what the record stores."""
 
     __slots__ = ()
@@ -166,7 +166,7 @@ def member_record(group_id: str, member_id: str, member: Subscription | None) ->
 
 def assignment_epoch_record(group_id: str, epoch: int, wall_ms: int) -> Pair:
     """The assignment epoch."""
-    return _key(Kind.ASSIGNMENT_EPOCH, group_id), consumer_records.assignment_epoch_record(group_id, epoch, wall_ms)[1]
+    return _key(Kind.ASSIGNMENT_EPOCH, group_id), epoch_records.assignment_epoch_value(epoch, wall_ms)
 
 
 def target_record(group_id: str, member_id: str, tasks: Iterable[TopicIdPartition] | None) -> Pair:
@@ -226,7 +226,7 @@ def read_epoch(raw: Buffer) -> tuple[int, int]:
     return epoch, topics_hash
 
 
-read_assignment_epoch = consumer_records.read_assignment_epoch
+read_assignment_epoch = epoch_records.read_epoch
 
 
 def read_member(raw: Buffer) -> Subscription:

@@ -1,8 +1,8 @@
 """The tasks of a streams group, and the assignor `sticky` that gives them to the members.
 
 A task processes the partitions with one number of all input topics of a subtopology. One member runs it as an active task. Members of other
-processes can run it as a standby task: they keep a copy of its state. A task is a `TopicIdPartition` here, so a streams group moves tasks in the same
-way as a consumer group moves partitions.
+processes can run it as a standby task: they keep a copy of its state. A task has the form of a `TopicIdPartition`, so a streams
+group moves tasks in the same way as a consumer group moves partitions.
 
 The result of the assignor depends only on its arguments:
 
