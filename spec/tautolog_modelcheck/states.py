@@ -22,11 +22,12 @@ from tautolog_spec.language.formulas import (
     Not,
     Quantified,
     Sort,
+    Symbol,
     Truth,
     Variable,
 )
 from tautolog_spec.language.models import Action, Model
-from tautolog_spec.language.relations import Kind, Relation, Update
+from tautolog_spec.language.relations import Kind, Update
 
 Values = Mapping[Variable, int]
 Tuple = tuple[int, ...]
@@ -45,7 +46,7 @@ class State:
     sizes: Mapping[str, int]
     facts: Mapping[str, frozenset[Tuple]]
 
-    def of(self, relation: Relation) -> frozenset[Tuple]:
+    def of(self, relation: Symbol) -> frozenset[Tuple]:
         """The tuples in a relation."""
         return self.facts.get(relation.name, frozenset())
 

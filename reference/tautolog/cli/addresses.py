@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from tautolog.cli.errors import Usage
-from tautolog.net.addresses import Address, read_address
+from tautolog.core.node import Address
+from tautolog.net.addresses import read_address
 from tautolog.net.directory import Refused
 
 

@@ -20,7 +20,7 @@ import click
 
 from tautolog.cli.addresses import parse_address
 from tautolog.cli.errors import Usage
-from tautolog.net.addresses import Address
+from tautolog.core.node import Address
 
 FORMATS: Final = ("plain", "json")
 LAST_PORT: Final = 65_535

@@ -1,6 +1,9 @@
 """The interface of a node: messages and times go in, a list of effects comes out.
 
-The simulator and the TCP server run a node in the same way. They call `start`, `receive`, `wake`, `durable` or
+A node is a broker with its member of the quorum, or a client of the simulator. The worker is none: it is an asyncio program, which the
+simulator runs on its own event loop. `tautolog.net.node.ServedNode` lists the methods of a broker.
+
+The server runs a broker in the same way over TCP and in the simulator. It calls `start`, `receive`, `wake`, `durable` or
 `answered`. Each call is one atomic step, and gets the present time. The step puts its effects into `outbox`, in
 order. The caller takes them out and carries them out. `next_wake()` says when to call `wake`. A step never waits
 and never syncs a file.
@@ -16,13 +19,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum, IntEnum
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import attrs
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
-from tautolog.core.ports import Instant
 
 METADATA_FOLDER: Final = "__cluster_metadata-0"
 """The folder of the metadata log, its snapshots and the state of the quorum."""
@@ -32,6 +34,9 @@ CONTROLLERS: Final = "CONTROLLER"
 
 ANONYMOUS: Final = "User:ANONYMOUS"
 """The principal of a client without a login."""
+
+Address: TypeAlias = tuple[str, int]
+"""A host and a port."""
 
 Token: TypeAlias = Any
 """The caller passes a token with each request and gets it back with the answer. The core does not use it."""
@@ -178,7 +183,7 @@ class Call:
     """
 
     number: int
-    to: tuple[str, int]
+    to: Address
     channel: str
     key: int
     versions: tuple[int, int]
@@ -239,21 +244,3 @@ class Left:
 
 Effect: TypeAlias = Reply | Report | Contained | Disconnect | Mute | Synced | Call | Ready | Left
 Outcome: TypeAlias = Answer | Failure
-
-
-class Node(Protocol):
-    """The interface that each deterministic part implements: broker, controller, client, worker."""
-
-    outbox: list[Effect]
-
-    def start(self, now: Instant) -> None:
-        """Start with the data in the storage."""
-
-    def receive(self, now: Instant, sender: Any, message: Any) -> None:
-        """Handle one message: a broker gets a `Request` of a `Peer`, a client gets the message of a `Reply`."""
-
-    def wake(self, now: Instant) -> None:
-        """Run all timers that have expired."""
-
-    def next_wake(self) -> int | None:
-        """The `monotonic_ms` at which `wake` should be called next, or None."""

@@ -9,8 +9,7 @@ from collections.abc import Callable
 from typing import NamedTuple, Protocol, TypeAlias
 
 from tautolog.core.messages._base import Buffer
-
-Action: TypeAlias = Callable[[], None]
+from tautolog.core.timers import Action
 
 WhenDurable: TypeAlias = Callable[[Action], None]
 """Runs an action in a later step, when all writes until now are durable."""

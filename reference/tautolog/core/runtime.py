@@ -16,6 +16,7 @@ from tautolog.core.configs.loggers import Loggers
 from tautolog.core.errors import ErrorCode, InvariantBroken
 from tautolog.core.messages._base import Message
 from tautolog.core.node import (
+    Address,
     Answer,
     Call,
     Contained,
@@ -129,7 +130,7 @@ class Runtime:
 
     def call(
         self,
-        to: tuple[str, int],
+        to: Address,
         channel: str,
         key: int,
         versions: tuple[int, int],

@@ -26,7 +26,7 @@ from tautolog.core.metadata import features
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.listed import Listed
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.node import CONTROLLERS, Answer, Disconnect, Durable, FailureKind, Outcome, Peer, Request
+from tautolog.core.node import CONTROLLERS, Address, Answer, Disconnect, Durable, FailureKind, Outcome, Peer, Request
 from tautolog.core.partition.fetches import Fetches
 from tautolog.core.partition.refused import RefusedBatches
 from tautolog.core.partition.replicas import Replicas
@@ -72,8 +72,8 @@ class Services(Runtime):
         local: Local,
         node_id: int = 1,
         cluster_id: str,
-        endpoint: tuple[str, int] = ("127.0.0.1", 9092),
-        node_endpoint: tuple[str, int] | None = None,
+        endpoint: Address = ("127.0.0.1", 9092),
+        node_endpoint: Address | None = None,
         listeners: Sequence[Listener] = (),
         settings: Mapping[str, str] | None = None,
         directory_id: bytes = bytes(16),

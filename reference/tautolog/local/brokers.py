@@ -27,9 +27,9 @@ from pathlib import Path
 from typing import NamedTuple, TextIO
 
 from tautolog.core.configs.broker import REPLICATION_FACTORS
-from tautolog.core.node import CONTROLLERS
+from tautolog.core.node import CONTROLLERS, Address
 from tautolog.core.services import CLIENTS
-from tautolog.net.addresses import Address, join, read_listeners, write_listeners
+from tautolog.net.addresses import join, read_listeners, write_listeners
 from tautolog.net.directory import CONFIG, MARKER, Refused, check, fresh_id
 from tautolog.net.run import check_security, listen
 

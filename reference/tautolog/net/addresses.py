@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import TypeAlias
 
+from tautolog.core.node import Address
 from tautolog.net.directory import Refused
-
-Address: TypeAlias = tuple[str, int]
 
 
 def read_address(option: str, text: str) -> Address:

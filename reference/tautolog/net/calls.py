@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple, cast
 from tautolog.core.errors import ProtocolError
 from tautolog.core.messages.api_keys import API_VERSIONS, ENVELOPE
 from tautolog.core.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
-from tautolog.core.node import Answer, Call, Failure, FailureKind, Outcome
+from tautolog.core.node import Address, Answer, Call, Failure, FailureKind, Outcome
 from tautolog.core.security.scram import LoginError
 from tautolog.net.envelopes import unwrap, wrap
 from tautolog.net.node import Say
@@ -67,9 +67,9 @@ class Calls:
         """Passes the `progress` of a call to the node."""
         self.contain: Callable[[str, Exception], None] = lambda _what, _error: None
         """Reports a bug that has ended one call."""
-        self.problems: dict[tuple[str, int], str] = {}
+        self.problems: dict[Address, str] = {}
         """The last logged problem with TLS or the login, for each address."""
-        self.refusals: dict[tuple[str, int], tuple[int, float]] = {}
+        self.refusals: dict[Address, tuple[int, float]] = {}
         """The number of refusals since the last answered call, and the time of the last one, for each address."""
         self.loop = asyncio.get_running_loop()
         self._channels: dict[Destination, _Channel] = {}

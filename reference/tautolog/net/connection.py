@@ -130,9 +130,8 @@ class Connection(asyncio.BufferedProtocol):
     def pause_writing(self) -> None:
         """The socket is not writable any more. Called while `_send` writes."""
         self.blocked_ms = self._listener.now().monotonic_ms
-        self._count_unsent(
-            max(self._transport.get_write_buffer_size(), self._answers.size)
-        )  # a partly sent chunk stays in memory
+        # A partly sent chunk stays in memory.
+        self._count_unsent(max(self._transport.get_write_buffer_size(), self._answers.size))
 
     def resume_writing(self) -> None:
         """The socket is writable again, and all answers are written."""
@@ -250,9 +249,8 @@ class Connection(asyncio.BufferedProtocol):
     def _continue(self) -> None:
         """Take the turn that `continue_soon` has scheduled."""
         self._turn_due = False
-        if (
-            self._state is State.CLOSED or self._transport.is_closing()
-        ):  # the transport knows of a reset before `connection_lost` is called
+        # The transport knows of a reset before `connection_lost` is called.
+        if self._state is State.CLOSED or self._transport.is_closing():
             return
         self.last_ms = self._listener.now().monotonic_ms
         if self._buffer.begin < self._buffer.end:
@@ -301,9 +299,8 @@ class Connection(asyncio.BufferedProtocol):
             for frame in self._buffer.frames(self._frame_limit):
                 if served == TURN or self._state is not State.OPEN:
                     break
-                if (
-                    answers.open or listener.no_fetches or self.blocked_ms is not None or self._muted
-                ) and self._has_to_wait(frame):
+                may_wait = answers.open or listener.no_fetches or self.blocked_ms is not None or self._muted
+                if may_wait and self._has_to_wait(frame):
                     break
                 served += 1
                 self._request(now, frame)

@@ -58,9 +58,8 @@ def claim(root: Path, node_id: int | None = None, cluster_id: str | None = None)
         raise Refused(f"the data directory {root} cannot be used: {error.strerror}") from None
     try:
         _lock(root, lock)
-        identity = _identity(
-            root, node_id, cluster_id
-        )  # if two brokers start at once, only the one with the lock may write it
+        # If two brokers start at once, only the one with the lock may write it.
+        identity = _identity(root, node_id, cluster_id)
         if identity is None:
             identity = Identity(cluster_id or fresh_id(), 1 if node_id is None else node_id, os.urandom(16))
         if (_marker(root / MARKER) or {}).get(VERSION) != str(data_version.CURRENT):

@@ -14,9 +14,8 @@ from typing import Final
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import trim
 from tautolog.core.configs.support import RULES
-from tautolog.core.node import CONTROLLERS
+from tautolog.core.node import CONTROLLERS, Address
 from tautolog.net import addresses, directory
-from tautolog.net.addresses import Address
 from tautolog.net.directory import Refused
 from tautolog.net.run import ClientListener, Options
 

@@ -24,12 +24,12 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.messages.broker_registration import Listener
 from tautolog.core.metadata.publisher import Changes
-from tautolog.core.node import CONTROLLERS
+from tautolog.core.node import CONTROLLERS, Address
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.security.audit import AUDIT
 from tautolog.core.services import CLIENTS
 from tautolog.net import collector
-from tautolog.net.addresses import Address, join, write_listeners
+from tautolog.net.addresses import join, write_listeners
 from tautolog.net.calls import Secured
 from tautolog.net.client_limits import ClientLimits
 from tautolog.net.clock import SystemChance, now
@@ -76,21 +76,21 @@ class Options(NamedTuple):
     data: Path
     host: str = "127.0.0.1"
     port: int = 9092
-    advertise: tuple[str, int] | None = None
+    advertise: Address | None = None
     fsync: Fsync = Fsync.INTERVAL
     fsync_interval_ms: int = 1000
     node_id: int | None = None
     settings: dict[str, str] = {}  # noqa: RUF012  # never changed
     cluster_id: str | None = None
-    node_listen: tuple[str, int] | None = None
+    node_listen: Address | None = None
     voters: tuple[tuple[int, str, int], ...] = ()
     clients: bool = True
     listener: str = CLIENTS
     more_listeners: tuple[ClientListener, ...] = ()
     node_listener: str = CONTROLLERS
-    metrics: tuple[str, int] | None = None
+    metrics: Address | None = None
     slow_request_ms: int | None = None
-    node_advertise: tuple[str, int] | None = None
+    node_advertise: Address | None = None
 
     @property
     def others(self) -> set[int]:

@@ -24,13 +24,14 @@ from tautolog_spec.language.formulas import (
     Not,
     Quantified,
     Sort,
+    Symbol,
     Truth,
     Variable,
     parts_of,
     relations_in,
 )
 from tautolog_spec.language.models import Action, Model
-from tautolog_spec.language.relations import Effect, Kind, Relation, Update
+from tautolog_spec.language.relations import Effect, Kind, Update
 
 MOST_BITS = 100_000
 """The maximum number of bits of a state.
@@ -181,7 +182,7 @@ class Ground:
         for picked in itertools.product(*options):
             yield dict(zip((one.name for one in read), picked, strict=True))
 
-    def _subsets(self, relation: Relation) -> list[frozenset[Tuple]]:
+    def _subsets(self, relation: Symbol) -> list[frozenset[Tuple]]:
         """All sets of tuples of a relation."""
         places = list(tuples(relation.sorts, self.sizes))
         return [frozenset(rows) for size in range(len(places) + 1) for rows in itertools.combinations(places, size)]
@@ -234,7 +235,7 @@ def too_large(model: Model, sizes: Mapping[str, int]) -> LanguageError:
     return LanguageError(f"model {model.name} with {bounds} is too large to explore: use smaller bounds")
 
 
-def picks(act: Action) -> list[Relation]:
+def picks(act: Action) -> list[Symbol]:
     """The choice relations that an action reads."""
     read = {name: one for formula in act.formulas() for name, one in relations_in(formula).items()}
     return [one for one in read.values() if one.kind is Kind.CHOICE]

@@ -23,11 +23,12 @@ from tautolog_spec.language.formulas import (
     Junction,
     Not,
     Quantified,
+    Symbol,
     Truth,
     Variable,
 )
 from tautolog_spec.language.models import Action, Model
-from tautolog_spec.language.relations import Kind, Relation, Update
+from tautolog_spec.language.relations import Kind, Update
 
 Terms = dict[Variable, Any]
 Moment = int | Mapping[str, int]
@@ -49,7 +50,7 @@ class Translation:
         self._relations: dict[tuple[str, int], Any] = {}
         self._bound = 0
 
-    def predicate(self, relation: Relation, moment: Moment) -> Any:
+    def predicate(self, relation: Symbol, moment: Moment) -> Any:
         """The z3 function for a relation at a moment."""
         step = moment if isinstance(moment, int) else moment.get(relation.name, 0)
         step = 0 if relation.kind is Kind.RIGID else step
@@ -164,7 +165,7 @@ class Translation:
         match = z3.And(matches) if matches else z3.BoolVal(True, self.context)  # noqa: FBT003  # z3's signature
         return z3.simplify(z3.Or(z3.And(match, becomes), z3.And(was, z3.Or(z3.Not(match), stays))))
 
-    def _places(self, relation: Relation) -> list[Any]:
+    def _places(self, relation: Symbol) -> list[Any]:
         return [z3.Const(f"x{number}", self.sorts[sort.name]) for number, sort in enumerate(relation.sorts)]
 
 

@@ -6,10 +6,11 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from tautolog.campaign.drawing.watching import METADATA, Message
+from tautolog.core.control import METADATA_TOPIC_ID
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.api_keys import API_VERSIONS, NAMES
-from tautolog.core.quorum.member import TOPIC, TOPIC_ID
+from tautolog.core.quorum.member import TOPIC
 from tautolog.core.records.record import records
 from tautolog.wire.codec import decode_request, decode_response
 
@@ -48,7 +49,7 @@ def said(message: Message, topics: Mapping[bytes, str]) -> list[Said]:
     body = decode_response(key, version, message.frame)[1] if answer else decode_request(message.frame)[4]
     describe = _TEXTS.get((NAMES[key], answer))
     found = []
-    for topic, partition in _partitions(body, {**topics, TOPIC_ID: TOPIC}):
+    for topic, partition in _partitions(body, {**topics, METADATA_TOPIC_ID: TOPIC}):
         error = getattr(partition, "error_code", 0)
         if error:
             text, weight = ErrorCode(error).name.lower().replace("_", " "), NOTABLE

@@ -6,6 +6,7 @@ A group that does not exist or uses the classic protocol gives GROUP_ID_NOT_FOUN
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 from typing import Any
 
 from tautolog.core.api._described import answer_groups
@@ -36,7 +37,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
     answer_groups(
         broker,
         request,
-        broker.groups.groups.consumer,
+        partial(broker.groups.groups.of_type, ConsumerGroup),
         DescribedGroup,
         ConsumerGroupDescribeResponse,
         details,

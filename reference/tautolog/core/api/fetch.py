@@ -8,9 +8,9 @@ Kafka answers UNKNOWN_SERVER_ERROR.
 
 from __future__ import annotations
 
+from tautolog.core.control import METADATA_TOPIC_ID
 from tautolog.core.messages.fetch import FetchRequest, FetchResponse
 from tautolog.core.node import CONTROLLERS, Peer, Request
-from tautolog.core.quorum.member import TOPIC_ID
 from tautolog.core.services import Services
 
 
@@ -19,7 +19,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> FetchResponse | No
     body = request.body
     assert isinstance(body, FetchRequest)
     if peer.listener == CONTROLLERS:
-        if body.topics and body.topics[0].topic_id == TOPIC_ID:
+        if body.topics and body.topics[0].topic_id == METADATA_TOPIC_ID:
             return broker.quorum.fetch(body, request.token)
         return broker.replicas.replication.fetch(body, request.token)
     return broker.fetches.take(peer, request, body)

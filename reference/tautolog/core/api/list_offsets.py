@@ -34,6 +34,7 @@ from tautolog.core.records.errors import RecordsError
 from tautolog.core.services import Services
 from tautolog.core.slices import ENTRY, Work
 from tautolog.core.steps import Steps
+from tautolog.core.topic_partition import TopicPartition
 
 LATEST: Final = -1
 EARLIEST: Final = -2
@@ -65,7 +66,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> ListOffsetsRespons
 def _answering(broker: Services, request: Request, response: ListOffsetsResponse) -> Work:
     body = request.body
     assert isinstance(body, ListOffsetsRequest)
-    named: dict[tuple[str, int], int] = {}
+    named: dict[TopicPartition, int] = {}
     for topic in body.topics:
         for wanted in topic.partitions:
             key = topic.name, wanted.partition_index

@@ -100,9 +100,8 @@ def _answer(broker: Services, peer: Peer, request: Request) -> MetadataResponse 
         topics += (MetadataResponseTopic(unknown, None, topic_id) for topic_id in ids if topic_id not in by_id)
         topics += (_described(broker, by_id[topic_id], operations) for topic_id in ids if topic_id in by_id)
     else:
-        allowed = (body.allow_auto_topic_creation or version < 4) and broker.config.get_bool(
-            "auto.create.topics.enable"
-        )
+        wanted = body.allow_auto_topic_creation or version < 4
+        allowed = wanted and broker.config.get_bool("auto.create.topics.enable")
         topics += _by_name(broker, [topic.name or "" for topic in asked], operations)
     wants_cluster = body.include_cluster_authorized_operations and 8 <= version <= 10
     answer = MetadataResponse(
@@ -115,13 +114,19 @@ def _answer(broker: Services, peer: Peer, request: Request) -> MetadataResponse 
         topics=topics,
         cluster_authorized_operations=CLUSTER_OPERATIONS if wants_cluster else NOT_ASKED,
     )
-    missing = {topic.name or "": topic for topic in topics if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}
-    if allowed and request.may_use is not None:
+    return _create_missing(broker, request, answer) if allowed else answer
+
+
+def _create_missing(broker: Services, request: Request, answer: MetadataResponse) -> MetadataResponse | None:
+    """Create the unknown topics of an answer. Return it, or None if it is sent when the controller has decided."""
+    unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    missing = {topic.name or "": topic for topic in answer.topics if topic.error_code == unknown}
+    if request.may_use is not None:
         for name in [name for name in missing if not request.may_use(name)]:
             forbidden = missing.pop(name)
             forbidden.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
             forbidden.topic_authorized_operations = NOT_ASKED
-    if not allowed or not missing:
+    if not missing:
         return answer
 
     def created(errors: dict[str, ErrorCode]) -> None:

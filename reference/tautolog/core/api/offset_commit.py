@@ -21,6 +21,7 @@ from tautolog.core.messages.offset_commit import (
 from tautolog.core.metadata.image import Topic
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.core.topic_partition import TopicPartition
 
 _Asked = tuple[OffsetCommitResponseTopic, Topic, list[OffsetCommitRequestPartition]]
 
@@ -75,7 +76,7 @@ def _commit(broker: Services, version: int, body: OffsetCommitRequest, asked: li
         body.group_instance_id,
         [(topic.topic_id, part.partition_index) for _, topic, parts in asked for part in parts],
     )
-    commits: dict[tuple[str, int], CommittedOffset] = {}
+    commits: dict[TopicPartition, CommittedOffset] = {}
     results: list[OffsetCommitResponsePartition] = []
     for answer, topic, parts in asked:
         for part in parts:

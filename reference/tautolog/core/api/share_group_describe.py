@@ -5,6 +5,7 @@ A group that does not exist or has another type gives GROUP_ID_NOT_FOUND.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from tautolog.core.api._described import answer_groups
@@ -31,7 +32,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
     answer_groups(
         broker,
         request,
-        broker.groups.groups.share,
+        partial(broker.groups.groups.of_type, ShareGroup),
         DescribedGroup,
         ShareGroupDescribeResponse,
         details,

@@ -7,6 +7,7 @@ processors of the topology (KIP-1331).
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from functools import partial
 from typing import Any, cast
 
 from tautolog.core.api._described import answer_groups
@@ -54,7 +55,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
     answer_groups(
         broker,
         request,
-        broker.groups.groups.streams,
+        partial(broker.groups.groups.of_type, StreamsGroup),
         DescribedGroup,
         StreamsGroupDescribeResponse,
         details,

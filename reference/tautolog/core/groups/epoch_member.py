@@ -10,6 +10,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from tautolog.core.groups.group import Protocols
+from tautolog.core.node import Address
 from tautolog.core.topic_partition import TopicIdPartition
 
 
@@ -39,7 +40,7 @@ class Process(NamedTuple):
 
     topology_epoch: int = -1
     process_id: str = ""
-    endpoint: tuple[str, int] | None = None
+    endpoint: Address | None = None
     tags: tuple[tuple[str, str], ...] = ()
 
 

@@ -1,8 +1,8 @@
 """The common part of groups of all types: an id and committed offsets.
 
-`classic_group` has the groups whose members rebalance together. `consumer_group` has those of KIP-848, which the coordinator
-rebalances member by member. Offsets are stored, fetched and deleted in the same way for both. `share_group` has the groups whose members
-read the same partitions together. They have no committed offsets. `streams_group` has the groups of Kafka Streams applications.
+`classic` has the groups whose members rebalance together. `consumer` has those of KIP-848, which the coordinator rebalances member by
+member, and `streams` those of Kafka Streams applications. Offsets are stored, fetched and deleted in the same way for these three. `share`
+has the groups whose members read the same partitions together. They have no committed offsets.
 """
 
 from __future__ import annotations

@@ -74,9 +74,8 @@ def finish_swaps(storage: Storage, folder: str, names: list[str]) -> list[str]:
         except RecordsError as error:
             raise StorageError(f"{swap} is damaged: {error}") from None
         covered = _covered(storage, folder, base_offset, end)
-        for cost in replace_segments(
-            storage, folder, base_offset, covered, lambda: None
-        ):  # the indexes are built later
+        # The indexes are built later.
+        for cost in replace_segments(storage, folder, base_offset, covered, lambda: None):
             if cost == WAIT:
                 storage.sync_all()
     storage.sync_all()

@@ -7,9 +7,10 @@ from collections import deque
 from collections.abc import Callable, Iterable
 
 from tautolog.core.log.segment import Report, Segment
-from tautolog.core.ports import Action, StorageError, WhenDurable
+from tautolog.core.ports import StorageError, WhenDurable
 from tautolog.core.slices import FILE, Work
 from tautolog.core.steps import finish, removal_cost
+from tautolog.core.timers import Action
 
 
 class Dropped:

@@ -51,12 +51,13 @@ from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Report, Segment
 from tautolog.core.log.snapshots import Snapshots
 from tautolog.core.log.work import BATCH_COST, LIMIT, RecoveryWork
 from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import Action, Instant, Storage, StorageError, WhenDurable
+from tautolog.core.ports import Instant, Storage, StorageError, WhenDurable
 from tautolog.core.records.batch import Batch
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Record, batch_records
 from tautolog.core.slices import Work
 from tautolog.core.steps import Steps, bytes_cost, finish, restarting
+from tautolog.core.timers import Action
 
 _SCANNED_MUCH: Final = 1 << 20
 """If a start has scanned more than this, the log gets a new checkpoint at once."""

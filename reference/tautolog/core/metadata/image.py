@@ -38,6 +38,7 @@ from tautolog.core.metadata.records import (
     UnregisterBrokerRecord,
     UserScramCredentialRecord,
 )
+from tautolog.core.node import Address
 
 
 @attrs.define(eq=False)
@@ -59,7 +60,7 @@ class Broker:
         """Whether this broker may lead partitions and be in sync."""
         return not self.fenced and not self.in_controlled_shutdown
 
-    def endpoint(self, listener: str) -> tuple[str, int] | None:
+    def endpoint(self, listener: str) -> Address | None:
         """Host and port of the listener with this name."""
         return next(((end.host, end.port) for end in self.endpoints if end.name == listener), None)
 

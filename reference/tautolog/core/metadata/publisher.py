@@ -32,6 +32,7 @@ from tautolog.core.metadata.records import (
 from tautolog.core.ports import NewerDataError, SyncFailed
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.timers import Action
+from tautolog.core.topic_partition import TopicIdPartition
 
 
 @attrs.define
@@ -39,7 +40,7 @@ class Changes:
     """The changes of one batch of records. The dictionaries keep their order."""
 
     deleted: list[Topic] = attrs.field(factory=list)
-    partitions: dict[tuple[bytes, int], None] = attrs.field(factory=dict)
+    partitions: dict[TopicIdPartition, None] = attrs.field(factory=dict)
     """Topic id and index of each partition that was created or changed."""
     configs: dict[tuple[int, str], None] = attrs.field(factory=dict)
     """Type and name of each resource whose configurations changed."""

@@ -35,6 +35,7 @@ from tautolog.core.records.batch import parse
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.runtime import Runtime
 from tautolog.core.situations import Situation
+from tautolog.core.topic_partition import TopicIdPartition
 
 FETCH: Final = api_keys.FETCH, (17, 18)
 CHANNEL: Final = "replication"
@@ -69,20 +70,20 @@ class Fetcher:
         self._config = config
         self._node_id = node_id
         self._leader_id = leader_id
-        self._partitions: dict[tuple[bytes, int], Partition] = {}
-        self._changed: dict[tuple[bytes, int], None] = {}
-        self._forgotten: dict[tuple[bytes, int], None] = {}
-        self._trusted: set[tuple[bytes, int]] = set()
+        self._partitions: dict[TopicIdPartition, Partition] = {}
+        self._changed: dict[TopicIdPartition, None] = {}
+        self._forgotten: dict[TopicIdPartition, None] = {}
+        self._trusted: set[TopicIdPartition] = set()
         """The partitions whose logs are not compared with the leader's. It is empty unless a protection is switched off."""
-        self._asked: dict[tuple[bytes, int], tuple[int, int]] = {}
+        self._asked: dict[TopicIdPartition, tuple[int, int]] = {}
         """The leader epoch and the offset of the last request for each partition."""
-        self._failing: set[tuple[bytes, int]] = set()
+        self._failing: set[TopicIdPartition] = set()
         """The partitions whose last append has failed. Only the first failure is logged."""
         self._session_epoch = 0
         self._busy = self._patient = False
         self._exact = any(TIMEOUT in layer for source, layer in config.all_layers() if source is not Source.DEFAULT)
         self._quick_ms = self._warn_ms = 0
-        self._stuck: dict[tuple[bytes, int] | None, int] = {}
+        self._stuck: dict[TopicIdPartition | None, int] = {}
         """The time of the first failure in a row, for each partition and for the whole fetch (None)."""
         self._ended_ms: int | None = None
 
@@ -287,7 +288,7 @@ class Fetcher:
         self._no_progress((partition.topic_id, partition.index), reason)
         self._later(partition, RETRY_MS)
 
-    def _no_progress(self, key: tuple[bytes, int] | None, reason: str) -> None:
+    def _no_progress(self, key: TopicIdPartition | None, reason: str) -> None:
         """Warn if the fetches, or those of one partition, have failed for some time."""
         now_ms = self._runtime.now.monotonic_ms
         stuck_ms = now_ms - self._stuck.setdefault(key, now_ms)

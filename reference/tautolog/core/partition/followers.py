@@ -30,6 +30,7 @@ from tautolog.core.ports import StorageError
 from tautolog.core.protections import Protection
 from tautolog.core.runtime import Runtime
 from tautolog.core.timers import Timer
+from tautolog.core.topic_partition import TopicPartition
 
 LARGEST_ANSWER: Final = 1 << 20
 """Larger answers would be slower and need more memory."""
@@ -105,7 +106,7 @@ class Followers:
         runtime: Runtime,
         metadata: Metadata,
         config: BrokerConfig,
-        partitions: Mapping[tuple[str, int], Partition],
+        partitions: Mapping[TopicPartition, Partition],
         caught_up: Callable[[Partition, int], None],
     ) -> None:
         self._caught_up = caught_up

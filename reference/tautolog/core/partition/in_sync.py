@@ -92,9 +92,8 @@ class InSync:
         if len(self.isr) < min(min_isr, len(self.replicas)):
             if Protection.KIP_966_HIGH_WATERMARK_MIN_ISR in self._without:
                 return self.committed(log_end, 0)
-            return (
-                -1
-            )  # also with acks=1, because the eligible replicas outside the ISR must keep having all committed records
+            # Also with acks=1, because the eligible replicas outside the ISR must keep having all committed records.
+            return -1
         offset = log_end
         for node_id in self.maximal:
             if node_id != self._node_id:
@@ -111,9 +110,8 @@ class InSync:
             return
         if offset >= log_end:
             known.caught_up_ms = now_ms
-        elif (
-            offset >= known.leader_end
-        ):  # under a steady load it never reaches the end, but it has all that its last fetch saw
+        elif offset >= known.leader_end:
+            # Under a steady load a follower never reaches the end, but it has all that its last fetch saw.
             known.caught_up_ms = known.fetched_ms
         known.end_offset, known.fetched_ms, known.leader_end = offset, now_ms, log_end
 

@@ -29,6 +29,7 @@ from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Durable, Outcome
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime import Runtime
+from tautolog.core.topic_partition import TopicIdPartition, TopicPartition
 
 ALTER_PARTITION: Final = api_keys.ALTER_PARTITION, (3, 3)
 RETRY_MS: Final = 50
@@ -43,7 +44,7 @@ class IsrChanges:
         channel: ControllerChannel,
         metadata: Metadata,
         config: BrokerConfig,
-        partitions: Mapping[tuple[str, int], Partition],
+        partitions: Mapping[TopicPartition, Partition],
         *,
         node_id: int,
     ) -> None:
@@ -53,7 +54,7 @@ class IsrChanges:
         self._config = config
         self._partitions = partitions
         self._node_id = node_id
-        self._proposed: dict[tuple[bytes, int], Partition] = {}
+        self._proposed: dict[TopicIdPartition, Partition] = {}
         self._busy = False
 
     def start(self) -> None:
@@ -115,7 +116,7 @@ class IsrChanges:
             self._runtime.after(RETRY_MS, self._send)
             return
         proposed, self._proposed = self._proposed, {}
-        sent: dict[tuple[bytes, int], tuple[Partition, int]] = {}
+        sent: dict[TopicIdPartition, tuple[Partition, int]] = {}
         topics: dict[bytes, AlterPartitionRequestTopicData] = {}
         for (topic_id, index), partition in proposed.items():
             state = partition.in_sync
@@ -137,9 +138,9 @@ class IsrChanges:
         body = AlterPartitionRequest(self._node_id, own.epoch, list(topics.values()))
         self._channel.send(*ALTER_PARTITION, body, partial(self._answered, sent))
 
-    def _answered(self, sent: dict[tuple[bytes, int], tuple[Partition, int]], outcome: Outcome) -> None:
+    def _answered(self, sent: dict[TopicIdPartition, tuple[Partition, int]], outcome: Outcome) -> None:
         self._busy = False
-        states: dict[tuple[bytes, int], AlterPartitionResponsePartitionData] = {}
+        states: dict[TopicIdPartition, AlterPartitionResponsePartitionData] = {}
         if isinstance(outcome, Answer):
             for topic in cast("AlterPartitionResponse", outcome.message).topics:
                 states |= {(topic.topic_id, data.partition_index): data for data in topic.partitions}

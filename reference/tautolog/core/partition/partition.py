@@ -30,7 +30,7 @@ from tautolog.core.partition.flushes import Flushes
 from tautolog.core.partition.in_sync import InSync
 from tautolog.core.partition.results import Appended, failed
 from tautolog.core.partition.validation import Checked, InvalidBatch, check_quickly, checking
-from tautolog.core.ports import Action, Instant, StorageError
+from tautolog.core.ports import Instant, StorageError
 from tautolog.core.protections import Protection
 from tautolog.core.records.batch import (
     NO_PRODUCER_ID,
@@ -46,6 +46,7 @@ from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Pair, build
 from tautolog.core.records.timestamps import mend
 from tautolog.core.steps import finish
+from tautolog.core.timers import Action
 
 
 class WaitingConsumer(Protocol):

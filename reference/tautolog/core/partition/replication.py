@@ -15,6 +15,7 @@ from tautolog.core.partition.isr_changes import IsrChanges
 from tautolog.core.partition.partition import Partition
 from tautolog.core.protections import Protection
 from tautolog.core.runtime import Runtime
+from tautolog.core.topic_partition import TopicPartition
 
 
 class Replication:
@@ -26,7 +27,7 @@ class Replication:
         channel: ControllerChannel,
         metadata: Metadata,
         config: BrokerConfig,
-        partitions: Mapping[tuple[str, int], Partition],
+        partitions: Mapping[TopicPartition, Partition],
         *,
         node_id: int,
     ) -> None:

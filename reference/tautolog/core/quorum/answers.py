@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tautolog.core.control import METADATA_TOPIC_ID
 from tautolog.core.messages.fetch import (
     FetchableTopicResponse,
     FetchResponse,
@@ -9,7 +10,7 @@ from tautolog.core.messages.fetch import (
     NodeEndpoint,
     PartitionData,
 )
-from tautolog.core.quorum.member import TOPIC, TOPIC_ID, Member
+from tautolog.core.quorum.member import TOPIC, Member
 
 
 def fetched(member: Member, data: PartitionData) -> FetchResponse:
@@ -20,4 +21,4 @@ def fetched(member: Member, data: PartitionData) -> FetchResponse:
     data.log_start_offset = member.log.start_offset
     address = member.address(leader_id)
     endpoints = [] if address is None else [NodeEndpoint(leader_id, *address, None)]
-    return FetchResponse(0, 0, 0, [FetchableTopicResponse(TOPIC, TOPIC_ID, [data])], endpoints)
+    return FetchResponse(0, 0, 0, [FetchableTopicResponse(TOPIC, METADATA_TOPIC_ID, [data])], endpoints)

@@ -12,6 +12,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final, cast
 
+from tautolog.core.control import VOTES
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import api_keys
 from tautolog.core.messages._base import ZERO_UUID
@@ -30,7 +31,6 @@ from tautolog.core.quorum.member import TOPIC, Member
 from tautolog.core.quorum.state import NOBODY
 
 VOTE: Final = api_keys.VOTE, (2, 2)
-CHANNEL: Final = "quorum"
 
 
 class Election:
@@ -84,7 +84,7 @@ class Election:
         )
         self._runtime.call(
             address,
-            CHANNEL,
+            VOTES,
             *VOTE,
             VoteRequest(member.cluster_id, voter, [VoteRequestTopicData(TOPIC, [data])]),
             partial(self._answered, voter),

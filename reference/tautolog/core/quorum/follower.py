@@ -13,7 +13,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final, cast
 
-from tautolog.core.control import METADATA_FETCHES, VOTES
+from tautolog.core.control import METADATA_FETCHES, METADATA_TOPIC_ID, VOTES
 from tautolog.core.errors import ErrorCode, InvariantBroken
 from tautolog.core.messages import api_keys
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
@@ -28,7 +28,7 @@ from tautolog.core.messages.fetch_snapshot import (
 from tautolog.core.node import Durable, Failure, FailureKind, Outcome
 from tautolog.core.ports import NewerDataError, StorageError
 from tautolog.core.protections import Protection
-from tautolog.core.quorum.member import TOPIC, TOPIC_ID, Member
+from tautolog.core.quorum.member import TOPIC, Member
 from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
 from tautolog.core.quorum.state import NOBODY
 from tautolog.core.records.errors import RecordsError
@@ -130,11 +130,10 @@ class Follower:
             replica_state=Replica(member.node_id, -1),
             max_wait_ms=wait_ms,
             max_bytes=member.timing.fetch_max_bytes,
-            topics=[FetchTopic(TOPIC, TOPIC_ID, [wanted])],
+            topics=[FetchTopic(TOPIC, METADATA_TOPIC_ID, [wanted])],
         )
-        after = (
-            Durable.METADATA
-        )  # the leader counts the fetch offset for a commit, so a power cut must not take these records
+        # The leader counts the fetch offset for a commit, so a power cut must not take these records.
+        after = Durable.METADATA
         if Protection.QUORUM_FLUSH_BEFORE_FETCH in member.without:
             after = Durable.NOTHING
         self._runtime.call(

@@ -14,6 +14,7 @@ from typing import Final
 
 import attrs
 
+from tautolog.core.control import VOTES
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import api_keys
 from tautolog.core.messages.begin_quorum_epoch import (
@@ -49,7 +50,6 @@ from tautolog.core.timers import Timer
 
 BEGIN: Final = api_keys.BEGIN_QUORUM_EPOCH, (1, 1)
 END: Final = api_keys.END_QUORUM_EPOCH, (1, 1)
-CHANNEL: Final = "quorum"
 
 
 @attrs.define(eq=False)
@@ -311,7 +311,7 @@ class Leader:
             self._runtime.after(member.timing.fetch_timeout_ms // 4, partial(self._begin_epoch, voter))
 
         timeout_ms = member.timing.request_timeout_ms
-        self._runtime.call(address, CHANNEL, *BEGIN, body, again, timeout_ms=timeout_ms, after=Durable.NOTHING)
+        self._runtime.call(address, VOTES, *BEGIN, body, again, timeout_ms=timeout_ms, after=Durable.NOTHING)
 
     def _check_later(self) -> None:
         interval_ms = self._member.timing.fetch_timeout_ms * 3 // 2
@@ -352,7 +352,7 @@ class Leader:
             address = member.address(voter)
             if address is not None:
                 timeout_ms = member.timing.request_timeout_ms
-                self._runtime.call(address, CHANNEL, *END, body, _nothing, timeout_ms=timeout_ms, after=Durable.NOTHING)
+                self._runtime.call(address, VOTES, *END, body, _nothing, timeout_ms=timeout_ms, after=Durable.NOTHING)
 
 
 def _nothing(_: Outcome) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple, Protocol
 
 from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.node import METADATA_FOLDER
+from tautolog.core.node import METADATA_FOLDER, Address
 from tautolog.core.protections import Protection
 from tautolog.core.quorum import state
 from tautolog.core.quorum.log import MetadataLog
@@ -17,8 +17,6 @@ from tautolog.core.quorum.voters import Voters
 from tautolog.core.runtime import Runtime
 
 TOPIC: Final = METADATA_FOLDER.removesuffix("-0")
-TOPIC_ID: Final = bytes(15) + b"\x01"
-"""The metadata log's topic id, in every cluster."""
 
 
 class Timing(NamedTuple):
@@ -76,7 +74,7 @@ class Member(ABC):
         self.election = ElectionState()
         self.high_watermark = 0
         self._configured = voters
-        self._addresses: dict[int, tuple[str, int]] = {}
+        self._addresses: dict[int, Address] = {}
         self._failures: dict[int, int] = {}
 
     # called by the roles
@@ -132,7 +130,7 @@ class Member(ABC):
         """The node ids of all other voters."""
         return [node_id for node_id in self.voters.ids if node_id != self.node_id]
 
-    def address(self, node_id: int) -> tuple[str, int] | None:
+    def address(self, node_id: int) -> Address | None:
         """The address of another member, from the configuration, the set of voters or an answer.
 
         These can differ after a restart with other addresses, or after a voter was replaced. Then the member tries them in turn.

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from tautolog.core.messages._base import ZERO_UUID
+from tautolog.core.node import Address
 from tautolog.core.quorum.records import Voter
 
 
@@ -57,7 +58,7 @@ class Voters:
         """The voters' node ids, ascending."""
         return list(self._by_id)
 
-    def endpoint(self, node_id: int) -> tuple[str, int] | None:
+    def endpoint(self, node_id: int) -> Address | None:
         """Return the address of this voter."""
         voter = self._by_id.get(node_id)
         return None if voter is None else address(voter)
@@ -71,7 +72,7 @@ class Voters:
         return Voters(known for known in self if known.voter_id != node_id)
 
 
-def address(voter: Voter) -> tuple[str, int]:
+def address(voter: Voter) -> Address:
     """Host and port of a voter's first endpoint."""
     endpoint = voter.endpoints[0]
     return endpoint.host, endpoint.port

@@ -248,9 +248,8 @@ class ShareFetches:
                     left_bytes -= len(records)
                     left -= sum(one.last_offset - one.first_offset + 1 for one in acquired)
                     self.leader.watch_locks(shared)
-                    fetch.session.wanted[partition] = fetch.session.wanted.pop(
-                        partition, None
-                    )  # it comes last next time
+                    # This partition comes last next time.
+                    fetch.session.wanted[partition] = fetch.session.wanted.pop(partition, None)
                     break
                 if state.next_offset() == offset:
                     break
@@ -258,9 +257,8 @@ class ShareFetches:
     def _answer(self, fetch: ShareFetch, token: Token) -> None:
         response = fetching.ShareFetchResponse(0, 0, None, self._lock_ms(fetch.session.group_id))
         data = fetch.data
-        if (
-            not data and fetch.request.share_session_epoch == INITIAL_EPOCH
-        ):  # as in Kafka, the first answer is never empty
+        # As in Kafka, the first answer is never empty.
+        if not data and fetch.request.share_session_epoch == INITIAL_EPOCH:
             data = {partition: fetching.PartitionData(partition[1]) for partition in fetch.session.wanted}
         topics: dict[bytes, fetching.ShareFetchableTopicResponse] = {}
         for partition in data | dict.fromkeys(fetch.results):

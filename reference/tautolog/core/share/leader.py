@@ -341,7 +341,10 @@ class ShareLeader:
     def _archive(self, shared: SharePartition) -> None:
         """Write the dead letters that are due, unless others are being written."""
         in_flight = shared.in_flight
-        if in_flight is None or shared.archives or not shared.current or not (records := in_flight.undeliverable()):
+        if in_flight is None or shared.archives or not shared.current:
+            return
+        records = in_flight.undeliverable()
+        if not records:
             return
 
         def stored(error: ErrorCode) -> None:

@@ -12,6 +12,7 @@ import attrs
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.partitioned import unlink
+from tautolog.core.topic_partition import TopicIdPartition
 
 INITIAL_EPOCH: Final = 0
 FINAL_EPOCH: Final = -1
@@ -26,7 +27,7 @@ class ShareSession:
     member_id: str
     connection: int
     epoch: int = INITIAL_EPOCH + 1
-    wanted: dict[tuple[bytes, int], None] = attrs.field(factory=dict)
+    wanted: dict[TopicIdPartition, None] = attrs.field(factory=dict)
     ended: bool = False
 
 

@@ -218,9 +218,8 @@ class TransactionCoordinator:
         transaction = self.transactions.get(name)
         if transaction is None or transaction.producer_id != producer_id:
             return ErrorCode.INVALID_PRODUCER_ID_MAPPING
-        late = (
-            epoch != transaction.epoch
-        )  # a batch of an ended transaction would otherwise be committed with the next one
+        # A batch of an ended transaction would otherwise be committed with the next one.
+        late = epoch != transaction.epoch
         if Protection.KIP_890_PRODUCE_EPOCH in self._runtime.without:
             late = False
         if late or epoch > LAST_EPOCH:

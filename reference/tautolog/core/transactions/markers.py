@@ -23,9 +23,9 @@ from tautolog.core.messages.write_txn_markers import (
 )
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Outcome
-from tautolog.core.ports import Action
 from tautolog.core.protections import Protection
 from tautolog.core.runtime import Runtime
+from tautolog.core.timers import Action
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.core.transactions.transaction import State, Transaction
 

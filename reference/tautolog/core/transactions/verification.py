@@ -29,8 +29,8 @@ from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Outcome
 from tautolog.core.partition.replicas import Replicas
-from tautolog.core.ports import Action
 from tautolog.core.runtime import Runtime
+from tautolog.core.timers import Action
 from tautolog.core.topic_partition import TopicPartition
 
 ADD_PARTITIONS: Final = api_keys.ADD_PARTITIONS_TO_TXN, (4, 5)
@@ -133,9 +133,8 @@ class Verification:
             if self._runtime.now.monotonic_ms < question.deadline_ms:
                 self._runtime.after(RETRY_MS, partial(self._send, question, then))
                 return
-            errors = dict.fromkeys(
-                question.partitions, ErrorCode.NOT_ENOUGH_REPLICAS
-            )  # every client tries again after it
+            # Every client tries again after this error.
+            errors = dict.fromkeys(question.partitions, ErrorCode.NOT_ENOUGH_REPLICAS)
         self._outdated.discard(question.producer_id)
         waiting = self._waiting.pop(question.producer_id)
         then(errors)

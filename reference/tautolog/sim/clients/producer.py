@@ -26,6 +26,7 @@ from tautolog.core.messages.produce import (
 )
 from tautolog.core.ports import Chance, Instant
 from tautolog.core.records.record import Record, build
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.batches import Batch, Delivery, Header, Lane, Pending, murmur2
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.link import Address, Failure, Outcome
@@ -111,7 +112,7 @@ class Producer(ClusterClient):
         self.producer_id = -1
         self.epoch = -1
         self._asking_id = False
-        self._lanes: dict[tuple[str, int], Lane] = {}
+        self._lanes: dict[TopicPartition, Lane] = {}
         self._unplaced: list[Pending] = []
         self._requests: dict[Address, int] = {}
         self._deliveries: list[Delivery] = []
@@ -313,7 +314,7 @@ class Producer(ClusterClient):
                 self._again(lane, batch, 0, outcome.reason)
             return
         assert isinstance(outcome, ProduceResponse)
-        told: dict[tuple[str, int], PartitionProduceResponse] = {}
+        told: dict[TopicPartition, PartitionProduceResponse] = {}
         for topic in outcome.responses:
             name = topic.name or by_id.get(topic.topic_id, "")
             for partition in topic.partition_responses:

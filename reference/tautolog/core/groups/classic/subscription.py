@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from struct import error, pack, unpack_from
 
 from tautolog.core.groups.reader import Reader
+from tautolog.core.topic_partition import TopicPartition
 
 
 def topics_of(metadata: bytes) -> list[str] | None:
@@ -39,7 +40,7 @@ def topics_of(metadata: bytes) -> list[str] | None:
     return topics if position + 4 + max(length, 0) <= len(metadata) else None
 
 
-def owned_by(metadata: bytes) -> list[tuple[str, int]]:
+def owned_by(metadata: bytes) -> list[TopicPartition]:
     r"""Return the partitions that a member still owns, by topic name. Before version 1 it owns none when it joins.
 
     >>> owned_by(b"\x00\x01\x00\x00\x00\x00\xff\xff\xff\xff\x00\x00\x00\x01\x00\x01t\x00\x00\x00\x01\x00\x00\x00\x02")
@@ -54,7 +55,7 @@ def owned_by(metadata: bytes) -> list[tuple[str, int]]:
     return _partitions(reader)
 
 
-def read_assignment(assignment: bytes) -> list[tuple[str, int]]:
+def read_assignment(assignment: bytes) -> list[TopicPartition]:
     r"""Return the partitions in the assignment of a classic member, by topic name. Raises `RecordsError`.
 
     >>> read_assignment(write_assignment(1, [("t", 0), ("t", 2)]))
@@ -67,7 +68,7 @@ def read_assignment(assignment: bytes) -> list[tuple[str, int]]:
     return _partitions(reader)
 
 
-def write_assignment(version: int, partitions: Iterable[tuple[str, int]]) -> bytes:
+def write_assignment(version: int, partitions: Iterable[TopicPartition]) -> bytes:
     """Encode an assignment (`ConsumerProtocolAssignment`)."""
     topics: dict[str, list[int]] = {}
     for name, index in partitions:
@@ -79,7 +80,7 @@ def write_assignment(version: int, partitions: Iterable[tuple[str, int]]) -> byt
     return b"".join([*parts, b"\xff\xff\xff\xff"])
 
 
-def _partitions(reader: Reader) -> list[tuple[str, int]]:
+def _partitions(reader: Reader) -> list[TopicPartition]:
     partitions = []
     for _ in range(reader.count()):
         name = reader.string()

@@ -5,7 +5,7 @@
     Stable     there are members
 
 `epoch_group` explains the epochs. A member gets its target assignment at once, because a partition can have several members. Only
-partitions whose state is initialized are assigned. `share_heartbeats` initializes the state of the others.
+partitions whose state is initialized are assigned. `heartbeats` initializes the state of the others.
 """
 
 from __future__ import annotations

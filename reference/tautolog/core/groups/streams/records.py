@@ -24,6 +24,7 @@ from tautolog.core.groups.streams import topology as streams_topology
 from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, by_subtopology, task, tasks_in
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.streams_group_heartbeat import CopartitionGroup, KeyValue, Subtopology, TopicInfo, Topology
+from tautolog.core.node import Address
 from tautolog.core.records import fields
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.fields import INT8, INT16, INT32, INT32S, INT64, UINT16, Layout
@@ -79,13 +80,13 @@ _STRING: Final = _short(fields.STRING)
 _NULLABLE_STRING: Final = _short(fields.NULLABLE_STRING)
 
 
-def _write_endpoint(out: bytearray, endpoint: tuple[str, int] | None) -> None:
+def _write_endpoint(out: bytearray, endpoint: Address | None) -> None:
     INT8.write(out, -1 if endpoint is None else 1)
     if endpoint is not None:
         _ENDPOINT.write(out, SimpleNamespace(host=endpoint[0], port=endpoint[1]))
 
 
-def _read_endpoint(buffer: Buffer, position: int) -> tuple[tuple[str, int] | None, int]:
+def _read_endpoint(buffer: Buffer, position: int) -> tuple[Address | None, int]:
     present, position = INT8.read(buffer, position)
     if present < 0:
         return None, position
