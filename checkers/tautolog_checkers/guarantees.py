@@ -61,6 +61,13 @@ GUARANTEES: dict[str, str] = {
 }
 """Class -> the guarantee, without a full stop."""
 
+DAMAGE = {
+    "lost": ("inconsistent-offsets", "vanished", "lost-write", "unseen", "unprocessed", "committed-unread"),
+    "duplicated": ("duplicate", "sequence-duplicate"),
+    "out of order": ("order-per-key", "nonmonotonic-send"),
+}
+"""What can happen to a record, in the words of a user -> the classes that show it."""
+
 
 def broken_guarantee(verdict: Verdict) -> str | None:
     """The guarantee that a violated history breaks first, without a full stop; None if the history is not violated."""

@@ -41,6 +41,7 @@ class Anomaly:
         key: the partition or object; None if it belongs to no single one.
         operations: the operations that show it, by the index of their invocations.
         text: one sentence.
+        offsets, records: the offsets and the values in the partition `key` that the sentence is about, the main one first.
 
     """
 
@@ -48,6 +49,8 @@ class Anomaly:
     key: Any
     operations: tuple[int, ...]
     text: str
+    offsets: tuple[int, ...] = attrs.field(default=(), eq=False)
+    records: tuple[Any, ...] = attrs.field(default=(), eq=False)
 
 
 class Anomalies:
@@ -60,7 +63,17 @@ class Anomalies:
         self.examples: dict[str, list[Anomaly]] = {}
         self.by_key: dict[Any, set[str]] = {}
 
-    def add(self, name: str, key: Any, operations: tuple[int, ...], text: str, *values: object, times: int = 1) -> None:
+    def add(
+        self,
+        name: str,
+        key: Any,
+        operations: tuple[int, ...],
+        text: str,
+        *values: object,
+        times: int = 1,
+        offsets: Iterable[int | None] = (),
+        records: Iterable[Any] = (),
+    ) -> None:
         """Count an anomaly.
 
         Args:
@@ -70,6 +83,8 @@ class Anomalies:
             text: a format string for `values`. It is formatted only if the example is kept.
             values: the arguments of the format string.
             times: how many anomalies the text describes.
+            offsets: the offsets that the text is about.
+            records: the values that the text is about, if the check does not know their offsets.
 
         """
         self.counts[name] = self.counts.get(name, 0) + times
@@ -77,7 +92,9 @@ class Anomalies:
             self.by_key.setdefault(key, set()).add(name)
         examples = self.examples.setdefault(name, [])
         if len(examples) < EXAMPLES:
-            examples.append(Anomaly(name, key, tuple(dict.fromkeys(operations)), text.format(*values)))
+            known = tuple(offset for offset in offsets if offset is not None)
+            unique = tuple(dict.fromkeys(operations))
+            examples.append(Anomaly(name, key, unique, text.format(*values), known, tuple(records)))
 
 
 @attrs.frozen

@@ -1,5 +1,5 @@
 "use strict";
-// Draws the scene. Horizontal: position in the history. Two canvases share one range; nothing is fetched, nothing is stored.
+// Draws the scene. Horizontal: the time, or the position in the history. Two canvases share one range; nothing is fetched, nothing is stored.
 (() => {
   const scene = JSON.parse(document.getElementById("scene").textContent);
   const $ = (id) => document.getElementById(id);
@@ -17,61 +17,86 @@
   for (const name of ["length", "process", "type", "function", "key"]) if (name in scene) scene[name] = column(scene[name]);
   const sums = (deltas) => { let at = 0; return Float64Array.from(deltas, (d) => (at += d)); };
   scene.order = sums(column(scene.order));
-  const call = sums(column(scene.call)), n = call.length;
-  const index = scene.index ? sums(column(scene.index)) : call;
-  const end = Float64Array.from(call, (c, i) => scene.length[i] < 0 ? Infinity : c + scene.length[i]);
+  const position = sums(column(scene.call)), n = position.length;
+  const index = scene.index ? sums(column(scene.index)) : position;
+  const seconds = scene.time && sums(column(scene.time)).map((t) => t * scene.unit / 1e9);
+  // The axis. `at` is the place of an event on it. An event has the width `tick`: in time it is an instant.
+  let timed, at, tick, size, least, call, end;
+  const useAxis = (time) => {
+    timed = time; tick = time ? 0 : 1;
+    at = time ? (p) => seconds[Math.max(0, Math.min(p, scene.size - 1))] : (p) => p;
+    size = at(Math.max(scene.size, 1)); least = time ? 10 * scene.unit / 1e9 : 8;
+    call = position.map((p) => at(p));
+    end = position.map((p, i) => scene.length[i] < 0 ? Infinity : at(p + scene.length[i]));
+  };
+  useAxis(Boolean(seconds));
+  const SENT = 0, POLLED = 1, PROCESSED = 2;
   const parts = (scene.partitions || []).map((p) => {
     const run = column(p.run);
-    return { ...p, operation: sums(column(p.operation)), offset: sums(column(p.offset)), kind: run.map((x) => x % 2), count: run.map((x) => Math.floor(x / 2)) };
+    return { ...p, operation: sums(column(p.operation)), offset: sums(column(p.offset)), kind: run.map((x) => x % 3), count: run.map((x) => Math.floor(x / 3)) };
   });
   const keys = scene.keys || [];
-  const called = (p) => /^-?\d+$/.test(scene.processes[p]) ? "process " + scene.processes[p] : scene.processes[p];
   const TYPE = ["ok", "failed", "unknown"];
   $("name").textContent = document.title;
 
-  // ---- which operations belong to which row, in the order of their beginning (a process does one thing at a time)
+  // ---- which operations belong to which row, in the order of their beginning
   const rows = scene.processes.map(() => []);
   for (let i = 0; i < n; i++) rows[scene.process[i]].push(i);
+  // A row is parallel if it is a program with several open operations. Its bars overlap, so the answers are drawn apart.
+  const parallel = rows.map((list) => list.some((i, j) => j > 0 && position[i] < position[list[j - 1]] + scene.length[list[j - 1]]));
   const runsOf = new Map();  // operation -> [[key, run], …]
   parts.forEach((p, k) => p.operation.forEach((o, r) => { if (!runsOf.has(o)) runsOf.set(o, []); runsOf.get(o).push([k, r]); }));
   const valueAt = parts.map((p) => {
-    const at = new Map(); let place = 0;
-    if (p.values.length) for (const [first, many] of p.offsets) for (let j = 0; j < many; j++) at.set(first + j, p.values[place++]);
-    return at;
+    const found = new Map(); let place = 0;
+    if (p.values.length) for (const [first, many] of p.offsets) for (let j = 0; j < many; j++) found.set(first + j, p.values[place++]);
+    return found;
   });
 
   // ---- state
-  const view = { from: 0, to: Math.max(scene.size, 1), key: 0, process: -1, anomaly: "", marked: new Map(), near: null };
+  const view = { from: 0, to: size, key: -1, process: -1, anomaly: "", marked: new Map(), named: [], near: null };
   const illegal = new Set(scene.illegal), supporting = new Set(scene.supporting);
-  const least = 8;
   const option = (select, value, text) => { const o = document.createElement("option"); o.value = value; o.textContent = text; select.append(o); };
   option($("key"), -1, keys.length ? "every key" : "—");
   keys.forEach((key, k) => option($("key"), k, key));
-  option($("process"), -1, "every process");
+  option($("process"), -1, "every lane");
   scene.processes.forEach((name, p) => option($("process"), p, name));
   option($("anomaly"), "", "every class");
   scene.classes.forEach((c) => option($("anomaly"), c.name, `${c.name} (${c.count})`));
-  if (!parts.length) { $("grid").hidden = true; $("gridtitle").hidden = true; }
+  for (const [id, needed] of [["key", keys.length], ["axis", seconds], ["anomaly", scene.classes.length]]) $(id).parentElement.hidden = !needed;
+  for (const id of ["grid", "gridtitle", "gridlegend"]) $(id).hidden = !parts.length;
 
   const css = (name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();
   let paint = {};
-  const colours = () => { for (const c of ["ink", "soft", "line", "paper", "card", "ok", "fail", "info", "bad", "good", "mark", "poll", "onfail"]) paint[c] = css("--" + c); };
-  const fill = (i) => scene.type[i] === 1 ? paint.fail : scene.type[i] === 2 ? paint.info
-    : ["poll", "read", "get", "dequeue", "pop", "consume"].includes(scene.functions[scene.function[i]]) ? paint.poll : paint.ok;
-  const legend = [["ok", "write, ok"], ["poll", "read, ok"], ["fail", "failed"], ["info", "unknown"]];
-  if (scene.classes.length || scene.witness.length) legend.push(["bad", "shows the anomaly", "solid"]);
-  if (scene.marks.length) legend.push(["mark", "fault or broker event"]);
+  const colours = () => { for (const c of ["ink", "soft", "line", "paper", "card", "ok", "fail", "info", "bad", "good", "mark", "poll", "work", "onfail"]) paint[c] = css("--" + c); };
+  const READS = ["poll", "read", "get", "dequeue", "pop", "consume", "share-fetch"], WORK = ["process", "dead-letter", "effect"];
+  const OTHER = ["assign", "assigned", "subscribe", "unsubscribe", "seek", "commit", "committed", "share-acknowledge", "close", "crash"];
+  const colourOf = scene.functions.map((f) => READS.includes(f) ? "poll" : WORK.includes(f) ? "work" : OTHER.includes(f) ? "ink" : "ok");
+  const colour = (i) => scene.type[i] === 1 ? "fail" : scene.type[i] === 2 ? "info" : colourOf[scene.function[i]];
+  const fill = (i) => paint[colour(i)];
+  const used = new Set(Array.from(position, (_, i) => colour(i)));
+  const listed = (c) => scene.functions.filter((_, f) => colourOf[f] === c).slice(0, 3).join(", ");
+  const legend = [...["ok", "work", "poll", "ink"].map((c) => [c, c === "ink" ? "commit, assignment" : listed(c)]), ["fail", "failed"], ["info", "unknown"]].filter(([c]) => used.has(c));
+  if (parallel.includes(true)) legend.push(["ok", "waiting", "pale"]);
+  if (scene.marks.length) legend.push(["mark", scene.lanes.join() === "faults" ? "fault" : "fault or broker event"]);
+  if (scene.down.length) legend.push(["mark", "down", "pale"]);
+  if (scene.classes.length) legend.push(["bad", "shows the anomaly", "solid"]);
   if (illegal.size) legend.push(["bad", "not allowed next", "dashed"]);
   if (supporting.size) legend.push(["ink", "supporting", "solid"]);
   if (scene.order.length) legend.push(["good", "order of effect"]);
-  for (const [c, text, frame] of legend) {
-    const span = document.createElement("span"), box = document.createElement("i");
-    if (frame) { box.style.border = `${c === "ink" ? 1 : 2}px ${frame} var(--${c})`; box.style.width = "18px"; box.style.height = "11px"; } else box.style.background = `var(--${c})`;
-    span.append(box, text); $("legend").append(span);
-  }
+  const explain = (parent, entries) => {
+    for (const [c, text, style] of entries) {
+      const span = document.createElement("span"), box = document.createElement("i");
+      if (style === "solid" || style === "dashed") box.style.cssText = `border: ${c === "ink" ? 1 : 2}px ${style} var(--${c}); width: 18px; height: 11px`;
+      else box.style.cssText = `background: var(--${c}); opacity: ${style === "pale" ? 0.25 : 1}`;
+      span.append(box, text); parent.append(span);
+    }
+  };
+  explain($("legend"), legend);
+  explain($("gridlegend"), [["ok", "sent: a bar from the call to the answer"], ["work", "processed: a dot"], ["poll", "polled: an upright line"]]
+    .filter((_, e) => parts.some((p) => p.kind.includes([SENT, PROCESSED, POLLED][e]))));
 
   // ---- canvases
-  const gutter = 92, laneHeight = 22;
+  const gutter = 92, laneHeight = 26;
   let tall = 24;
   const prepare = (canvas, height) => {
     const ratio = window.devicePixelRatio || 1, width = canvas.clientWidth;
@@ -81,7 +106,7 @@
     }
     const pen = canvas.getContext("2d");
     pen.setTransform(ratio, 0, 0, ratio, 0, 0); pen.clearRect(0, 0, width, height);
-    pen.font = "11px system-ui, sans-serif"; pen.textBaseline = "middle";
+    pen.font = "12px system-ui, sans-serif"; pen.textBaseline = "middle";
     return [pen, width, height];
   };
   const fit = (pen, text, width) => {  // cut where it is too long; `fillText` would squeeze it
@@ -91,23 +116,24 @@
     return text.slice(0, low) + "…";
   };
   const scale = (width) => (width - gutter) / (view.to - view.from);
-  const xOf = (position, width) => gutter + (position - view.from) * scale(width);
+  const xOf = (place, width) => gutter + (place - view.from) * scale(width);
   const touches = (i, key) => key < 0 || (parts.length ? (runsOf.get(i) || []).some(([k]) => k === key) : !scene.key || scene.key[i] === key);
-  const firstFrom = (list, position) => {  // the first of a row that may still be visible
-    let low = 0, high = list.length;
-    while (low < high) { const mid = (low + high) >> 1; if (call[list[mid]] < position) low = mid + 1; else high = mid; }
+  const firstFrom = (p, place) => {  // the first of a row that may still be visible
+    const list = rows[p];
+    let low = 0, high = parallel[p] ? 0 : list.length;
+    while (low < high) { const mid = (low + high) >> 1; if (call[list[mid]] < place) low = mid + 1; else high = mid; }
     return Math.max(0, low - 1);
   };
   const visibleRows = () => view.process < 0 ? scene.processes.map((_, p) => p) : [view.process];
-  const following = scene.marks.map(() => Infinity);  // where the next mark of the same lane stands
+  const following = scene.marks.map(() => null);  // where the next mark of the same lane stands
   const latest = new Map();
-  scene.marks.forEach(([lane, position], m) => { if (latest.has(lane)) following[latest.get(lane)] = position; latest.set(lane, m); });
+  scene.marks.forEach(([lane, p], m) => { if (latest.has(lane)) following[latest.get(lane)] = p; latest.set(lane, m); });
   const placeOfRow = new Map();  // process -> [top, height]; rows that show something are tall, the others share what is left
   // Where there are many processes, those that show nothing share rows with others that come before or after them.
   const tracks = (shown, told) => {
     if (shown.length <= 40) return shown.map((p) => [p]);
     const shared = [], free = [];
-    const span = (p) => [call[rows[p][0]], Math.min(end[rows[p][rows[p].length - 1]], scene.size)];
+    const span = (p) => [call[rows[p][0]], Math.min(end[rows[p][rows[p].length - 1]], size)];
     for (const p of shown.filter((p) => !told.has(p)).sort((a, b) => span(a)[0] - span(b)[0])) {
       const [first, last] = span(p);
       let t = free.findIndex((stop) => stop < first);
@@ -119,7 +145,7 @@
   const layOut = () => {
     const shown = visibleRows(), told = new Set([...view.marked.keys(), ...illegal].map((i) => scene.process[i]));
     const list = tracks(shown, told), own = list.filter(([p]) => told.has(p)).length;
-    tall = list.length * 34 <= room ? 34 : 24;
+    tall = list.length * 32 <= room && !view.named.length ? 32 : 26;
     const roomy = list.length * tall <= room;
     const small = roomy ? tall : Math.max(3, Math.min(20, (room - own * tall) / Math.max(1, list.length - own)));
     let y = scene.lanes.length * laneHeight + 4;
@@ -127,7 +153,7 @@
     for (const track of list) {
       const h = told.has(track[0]) ? tall : small;
       for (const p of track) placeOfRow.set(p, [y, h]);
-      labels.push([track.length > 1 ? `${track.length} processes` : called(track[0]), y, h]);
+      labels.push([track.length > 1 ? `${track.length} lanes` : scene.processes[track[0]], y, h]);
       y += h;
     }
     return y;
@@ -138,8 +164,7 @@
   const drawRows = () => {
     const bottom = layOut();
     const [pen, width, height] = prepare($("rows"), bottom + 18);
-    const s = scale(width);
-    pen.fillStyle = paint.soft;
+    pen.fillStyle = paint.mark;
     scene.lanes.forEach((name, l) => pen.fillText(fit(pen, name, gutter - 12), 8, l * laneHeight + laneHeight / 2));
     let free = 0;
     for (const [text, y, h] of labels) {
@@ -147,51 +172,65 @@
       if (y + h / 2 >= free || h === tall) { pen.fillStyle = h === tall ? paint.ink : paint.soft; pen.fillText(fit(pen, text, gutter - 12), 8, y + h / 2); free = y + h / 2 + 13; }
     }
     pen.save(); pen.beginPath(); pen.rect(gutter, 0, width - gutter, height); pen.clip();
+    shade(pen, width, bottom);
     for (let m = 0; m < scene.marks.length; m++) {
-      const [lane, position, text] = scene.marks[m];
-      if (position < view.from - 1 || position > view.to + 1) continue;
-      const x = xOf(position + 0.5, width);
+      const [lane, p, text] = scene.marks[m], x = xOf(at(p) + tick / 2, width);
+      if (x < gutter - 2 || x > width) continue;
       pen.fillStyle = paint.mark; pen.globalAlpha = 0.3; pen.fillRect(x, 0, 1, bottom); pen.globalAlpha = 1;
       pen.fillRect(x - 2, lane * laneHeight + 5, 4, laneHeight - 10);
-      const free = xOf(following[m] + 0.5, width) - x - 6, wide = pen.measureText(text).width, word = text.split(" ")[0];
+      const free = (following[m] === null ? Infinity : xOf(at(following[m]) + tick / 2, width)) - x - 8, wide = pen.measureText(text).width, word = text.split(" ")[0];
       const kept = wide <= free ? text : wide / 2 > free ? (pen.measureText(word).width <= free ? word : "")
         : text.slice(0, Math.floor(text.length * free / wide) - 1) + "…";
       if (kept.length > 2) pen.fillText(kept, x + 6, lane * laneHeight + laneHeight / 2);
     }
     const words = [];
-    for (const p of placeOfRow.keys()) drawRow(pen, p, width, s, words);
+    for (const p of placeOfRow.keys()) drawRow(pen, p, width, words);
     drawOrder(pen, width);
     for (const [text, x, y, room, colour, alpha] of words) { pen.globalAlpha = alpha; pen.fillStyle = colour; pen.fillText(fit(pen, text, room), x, y); }
     pen.globalAlpha = 1;
     pen.restore();
     axis(pen, width, bottom);
   };
-  const drawRow = (pen, p, width, s, words) => {
-    const [top, full] = placeOfRow.get(p), gap = full >= 9 ? 2 : 0.5;
-    const list = rows[p], y = top + gap, h = full - 2 * gap;
-    let edge = -1;  // below one pixel an operation, draw one of each pixel
-    for (let j = firstFrom(list, view.from); j < list.length; j++) {
-      const i = list[j];
-      if (call[i] > view.to) break;
-      const marked = view.marked.has(i), supports = supporting.has(i);
-      const x0 = Math.max(gutter - 2, xOf(call[i], width));
-      const stop = Math.min(end[i], j + 1 < list.length ? call[list[j + 1]] - 0.3 : scene.size, view.to + 1);
-      const x1 = Math.max(x0 + Math.min(2, Math.max(0.7, s * 0.8)), xOf(stop + 0.7, width));
-      if (!marked && !supports && !illegal.has(i) && s < 0.4 && x1 < edge) continue;
-      edge = x0 + 0.8;
-      pen.globalAlpha = marked || touches(i, view.key) ? (scene.type[i] === 2 ? 0.55 : 0.9) : 0.15;
-      pen.fillStyle = fill(i); pen.fillRect(x0, y, x1 - x0, h);
-      if (marked || supports || illegal.has(i)) {
-        pen.globalAlpha = 1; pen.strokeStyle = marked || illegal.has(i) ? paint.bad : paint.ink; pen.lineWidth = marked || illegal.has(i) ? 2 : 1;
-        pen.setLineDash(illegal.has(i) ? [4, 3] : []);
-        pen.strokeRect(x0 - 1, y - 1, Math.max(4, x1 - x0 + 2), h + 2); pen.setLineDash([]);
+  const shade = (pen, width, height) => {
+    pen.fillStyle = paint.mark; pen.globalAlpha = 0.09;
+    for (const [from, to] of scene.down) pen.fillRect(xOf(at(from) + tick / 2, width), 0, (at(to) - at(from)) * scale(width), height);
+    pen.globalAlpha = 1;
+  };
+  const drawRow = (pen, p, width, words) => {
+    const [top, full] = placeOfRow.get(p), gap = full >= 24 ? 5 : full >= 9 ? 2 : 0.5;
+    const list = rows[p], y = top + gap, h = full - 2 * gap, framed = [];
+    let edge = -1, waited = -1;  // how far the row is painted: each pixel is painted once, however many operations it has
+    const label = (i, x0, x1, left) => {
+      if (x1 - x0 <= 46 || h <= 9) return;
+      const faded = !view.marked.has(i) && !touches(i, view.key);
+      const ink = faded ? paint.soft : scene.type[i] === 2 ? paint.ink : scene.type[i] === 1 ? paint.onfail : paint.paper;
+      words.push([brief(i), x0 + left, y + h / (scene.order.length ? 2.6 : 2), Math.min(x1, width) - x0 - left - 2, ink, faded ? 0.6 : 1]);
+    };
+    for (let j = firstFrom(p, view.from); j < list.length && call[list[j]] <= view.to; j++) {
+      const i = list[j], next = parallel[p] || j + 1 === list.length ? size : call[list[j + 1]] - 0.3 * tick;
+      const stop = Math.min(end[i], next) + 0.7 * tick;
+      if (stop < view.from) continue;
+      const x0 = Math.max(gutter - 2, xOf(call[i], width)), x1 = Math.max(x0 + 1.5, Math.min(width + 4, xOf(stop, width)));
+      if (view.marked.has(i) || supporting.has(i) || illegal.has(i)) { framed.push([i, x0, x1]); continue; }
+      const strong = touches(i, view.key);
+      pen.fillStyle = fill(i);
+      if (parallel[p]) {
+        pen.globalAlpha = 0.2;
+        if (x1 > waited) { const from = Math.max(x0, waited); pen.fillRect(from, y, x1 - from, h); waited = x1; }
+        if (Math.abs(x1 - edge) < 0.5) continue;
+        edge = x1; pen.globalAlpha = strong ? 0.9 : 0.25; pen.fillRect(x1 - 1.5, y, 1.5, h);
+      } else if (x1 > edge) {
+        edge = x1 + 0.5; pen.globalAlpha = !strong ? 0.2 : scene.type[i] === 2 ? 0.55 : 0.9; pen.fillRect(x0, y, x1 - x0, h);
+        label(i, x0, x1, 4);
       }
-      const numbered = marked && badge(pen, i, x0 - 1, y + h / 2);
-      if (x1 - x0 > 46 && h > 9) {
-        const faded = !marked && !touches(i, view.key), left = numbered ? 12 : 4;
-        const colour = faded ? paint.soft : scene.type[i] === 2 ? paint.ink : scene.type[i] === 1 ? paint.onfail : paint.paper;
-        words.push([brief(i), x0 + left, y + h / (scene.order.length ? 2.6 : 2), Math.min(x1, width) - x0 - left - 2, colour, faded ? 0.6 : 1]);
-      }
+    }
+    for (const [i, x0, x1] of framed) {
+      pen.globalAlpha = scene.type[i] === 2 ? 0.55 : 0.9; pen.fillStyle = fill(i); pen.fillRect(x0, y, x1 - x0, h);
+      const bad = view.marked.has(i) || illegal.has(i);
+      pen.globalAlpha = 1; pen.strokeStyle = bad ? paint.bad : paint.ink; pen.lineWidth = bad ? 2 : 1;
+      pen.setLineDash(illegal.has(i) ? [4, 3] : []);
+      pen.strokeRect(x0 - 1, y - 1, Math.max(4, x1 - x0 + 2), h + 2); pen.setLineDash([]);
+      label(i, x0, x1, badge(pen, i, x0 - 1, y + h / 2) ? 12 : 4);
     }
     pen.globalAlpha = 1;
   };
@@ -205,13 +244,14 @@
   const drawOrder = (pen, width) => {  // the linearization: each operation takes effect after the one before it
     if (!scene.order.length) return;
     const points = [];
-    let at = 0;
+    const margin = view.to - view.from;
+    let effect = 0;
     for (const i of scene.order) {
-      at = Math.max(at, call[i] + 0.3);
-      if (at > view.to + 50) break;
+      effect = Math.max(effect, call[i] + 0.3 * tick);
+      if (effect > view.to + margin) break;
       const place = placeOfRow.get(scene.process[i]);
-      if (place !== undefined && at >= view.from - 50) points.push([xOf(at + 0.1, width), place[0] + place[1] * 0.78]);
-      at += 0.01;
+      if (place !== undefined && effect >= view.from - margin) points.push([xOf(effect + 0.1 * tick, width), place[0] + place[1] * 0.72]);
+      effect += 0.01 * tick;
     }
     pen.lineJoin = "round";
     for (const [colour, line] of [[paint.paper, 4], [paint.good, 2]]) {
@@ -225,15 +265,17 @@
       pen.fillStyle = paint.good; pen.beginPath(); pen.arc(x, y, 3, 0, 7); pen.fill();
     }
   };
+  const round = (raw) => { const unit = 10 ** Math.floor(Math.log10(raw)); return unit * [1, 2, 5, 10].find((k) => k * unit >= raw); };
+  const spelled = (place, step) => timed ? place.toFixed(Math.max(0, Math.ceil(-Math.log10(step) - 1e-9))) + " s" : String(Math.round(place));
   const axis = (pen, width, y) => {
-    const raw = (view.to - view.from) / 8, unit = 10 ** Math.floor(Math.log10(Math.max(1, raw)));
-    const step = Math.max(1, Math.ceil(raw / unit) * unit);
+    const step = Math.max(tick, round((view.to - view.from) / 10));
     pen.fillStyle = paint.soft;
-    for (let t = Math.ceil(view.from / step) * step; t <= view.to; t += step) {
-      const x = xOf(t, width);
+    for (let k = Math.max(0, Math.ceil(view.from / step)); k * step <= view.to; k++) {
+      const x = xOf(k * step, width), text = spelled(k * step, step);
       pen.fillRect(x, y, 1, 4);
-      if (x + 3 + pen.measureText(String(t)).width < width) pen.fillText(String(t), x + 3, y + 10);
+      if (x + 3 + pen.measureText(text).width < width) pen.fillText(text, x + 3, y + 10);
     }
+    pen.fillText(timed ? "time" : "event", 8, y + 10);
   };
 
   // ---- offset × time
@@ -241,12 +283,14 @@
   const drawGrid = () => {
     if (!parts.length) return;
     const k = view.key < 0 ? 0 : view.key, p = parts[k];
-    $("gridtitle").textContent = `Offsets of partition ${keys[k]} (up) over time: sent (bars, as long as the send) and polled (upright lines)${scene.every > 1 ? `; of one operation in ${scene.every}` : ""}`;
+    const named = view.near && view.near[0] === k ? view.named : [];
+    $("gridtitle").textContent = `The records of partition ${keys[k]}${named.length ? ` around offset ${named[0]}` : ""}${scene.every > 1 ? `; of one operation in ${scene.every}` : ""}`;
+    gridBox.height = named.length ? 210 : 270;
     const [pen, width, full] = prepare($("grid"), gridBox.height + 18), height = full - 18;
     let low = Infinity, high = -Infinity;
     const inside = [];
     for (let r = 0; r < p.operation.length; r++) {
-      const i = p.operation[r], stop = Math.min(end[i], scene.size);
+      const i = p.operation[r], stop = Math.min(end[i], size);
       if (stop < view.from || call[i] > view.to || (view.process >= 0 && scene.process[i] !== view.process)) continue;
       inside.push(r); low = Math.min(low, p.offset[r]); high = Math.max(high, p.offset[r] + p.count[r]);
     }
@@ -255,37 +299,56 @@
     if (view.near && view.near[0] === k) [, low, high] = view.near;
     gridBox.low = low; gridBox.high = high;
     const y = (offset) => height - (offset - low) / (high - low) * height;
-    const unit = Math.max(1, 10 ** Math.floor(Math.log10((high - low) / 4)));
-    const step = Math.max(1, Math.ceil((high - low) / 6 / unit) * unit);
-    for (let o = Math.ceil(low / step) * step; o <= high; o += step) {
-      if (o < 0) continue;
+    const cell = height / (high - low), step = Math.max(1, round((high - low) / (named.length ? 14 : 6)));
+    for (let o = Math.max(0, Math.ceil(low / step)) * step; o <= high; o += step) {
       pen.fillStyle = paint.line; pen.fillRect(gutter, y(o), width - gutter, 0.5);
-      pen.fillStyle = paint.soft; if (y(o) > 6) pen.fillText(fit(pen, String(o), gutter - 12), 8, y(o));
+      if (y(o) < 6 || y(o) > height - 4 || named.some((one) => Math.abs(one - o) * cell < 13)) continue;
+      pen.fillStyle = paint.soft; pen.fillText(fit(pen, "offset " + o, gutter - 8), 8, y(o));
+    }
+    for (const o of named.filter((one) => one > low && one < high)) {
+      pen.fillStyle = paint.bad; pen.globalAlpha = 0.12; pen.fillRect(0, y(o) - Math.max(7, cell / 2), width, Math.max(14, cell)); pen.globalAlpha = 1;
+      pen.fillText(fit(pen, "offset " + o, gutter - 8), 8, y(o));
     }
     pen.save(); pen.beginPath(); pen.rect(gutter, 0, width - gutter, height); pen.clip();
-    for (const [, position] of scene.marks) {
-      if (position < view.from || position > view.to) continue;
-      pen.fillStyle = paint.mark; pen.globalAlpha = 0.25; pen.fillRect(xOf(position + 0.5, width), 0, 1, height); pen.globalAlpha = 1;
+    shade(pen, width, height);
+    for (const [, mark] of scene.marks) {
+      if (at(mark) < view.from || at(mark) > view.to) continue;
+      pen.fillStyle = paint.mark; pen.globalAlpha = 0.25; pen.fillRect(xOf(at(mark) + tick / 2, width), 0, 1, height);
     }
-    const cell = height / (high - low);
+    const half = Math.max(1.2, Math.min(6, cell * 0.33)), told = [], badges = new Map();
     let labelled = 400;
     for (const r of inside.filter((r) => !view.marked.has(p.operation[r])).concat(inside.filter((r) => view.marked.has(p.operation[r])))) {
       const i = p.operation[r], marked = view.marked.has(i), first = p.offset[r], last = first + p.count[r] - 1;
       if (last < low - 1 || first > high + 1) continue;
-      const x0 = xOf(call[i], width), x1 = Math.max(x0 + 2, xOf(Math.min(end[i], view.to + 4, scene.size) + 0.7, width));
-      const half = Math.max(1.2, Math.min(7, cell * 0.36)), top = Math.max(-9, y(last) - half), foot = Math.min(height + 9, y(first) + half);
-      pen.globalAlpha = marked ? 0.85 : 0.8;
-      pen.fillStyle = marked ? paint.bad : p.kind[r] ? (scene.type[i] ? fill(i) : paint.poll) : fill(i);
-      if (p.kind[r]) pen.fillRect(x1 - 3, top, 3, Math.max(2, foot - top));
-      else if (cell < 5) pen.fillRect(x0, top, Math.max(3, x1 - x0), Math.max(2.4, foot - top));
-      else for (let o = Math.max(first, Math.ceil(low)); o <= Math.min(last, high); o++) pen.fillRect(x0, y(o) - half, Math.max(3, x1 - x0), 2 * half);
-      if (cell > 11 && valueAt[k].size && labelled-- > 0 && (marked || x1 - x0 > 30)) {
-        pen.globalAlpha = 1; pen.fillStyle = marked ? paint.bad : paint.ink;
-        for (let o = Math.max(first, Math.ceil(low)); o <= Math.min(last, high); o++) { const value = valueOf(i, k, o); if (value !== undefined) pen.fillText(fit(pen, value, 120), Math.max(x1 + 5, x0 + (marked ? 11 : 0)), y(o)); }
+      const x1 = Math.max(xOf(call[i], width) + 3, xOf(Math.min(end[i], size) + 0.7 * tick, width));
+      const x0 = p.kind[r] === SENT ? xOf(call[i], width) : x1 - 3;
+      const top = Math.max(-9, y(last) - half), foot = Math.min(height + 9, y(first) + half);
+      pen.globalAlpha = 0.8; pen.fillStyle = marked && !named.length ? paint.bad : p.kind[r] === POLLED && !scene.type[i] ? paint.poll : fill(i);
+      if (p.kind[r] === PROCESSED) { pen.beginPath(); pen.arc(x1, y(first), Math.min(3.5, half + 0.3), 0, 7); pen.fill(); }
+      else if (p.kind[r] === POLLED || cell < 5) pen.fillRect(x0, top, x1 - x0, Math.max(2.4, foot - top));
+      for (let o = Math.max(first, Math.ceil(low)); cell >= 5 && o <= Math.min(last, high); o++) {
+        const meant = marked && (!named.length || named.includes(o)), value = valueOf(i, k, o);
+        if (p.kind[r] === SENT) pen.fillRect(x0, y(o) - half, x1 - x0, 2 * half);
+        if (meant) told.push([i, x0, x1, o, value, p.kind[r]]);
+        else if (!named.length && cell > 11 && value !== undefined && x1 - x0 > 30 && labelled-- > 0) told.push([-1, x0, x1, o, value]);
       }
-      if (marked) badge(pen, i, p.kind[r] ? x1 - 12 : x0 - 1, Math.max(8, Math.min(height - 8, y(first))));
+      const distance = named.length ? Math.max(first - named[0], named[0] - last, 0) : 0;
+      if (marked && !(badges.get(i)?.distance <= distance)) badges.set(i, { distance, x: x0, offset: distance || !named.length ? first : named[0] });
     }
-    pen.globalAlpha = 1; pen.restore();
+    pen.globalAlpha = 1; pen.strokeStyle = paint.card; pen.lineWidth = 4; pen.lineJoin = "round";
+    const taken = [];  // the boxes of the texts, so that two reports of one offset do not cover each other
+    for (const [i, x0, x1, o, value, kind] of told) {
+      pen.fillStyle = i < 0 ? paint.ink : paint.bad;
+      if (i >= 0) pen.fillRect(x0, y(o) - half, x1 - x0, 2 * half);
+      if (value === undefined || (cell < 11 && !named.length)) continue;
+      const text = fit(pen, named.length ? `${["sent", "polled", "processed"][kind]} record ${value}` : value, 170), wide = pen.measureText(text).width;
+      const x = x1 + 6 + wide < width ? x1 + 6 : Math.max(gutter, x0 - 24 - wide);
+      let line = y(o);
+      while (named.length && taken.some(([from, to, other]) => other === line && from < x + wide && x - 24 < to)) line += 14;
+      taken.push([x, x + wide, line]); pen.strokeText(text, x, line); pen.fillText(text, x, line);
+    }
+    for (const [i, { x, offset }] of badges) badge(pen, i, Math.max(gutter + 8, x - 11), Math.max(8, Math.min(height - 8, y(offset))));
+    pen.restore();
     axis(pen, width, height);
   };
 
@@ -299,74 +362,69 @@
       return `${keys[k]}:${first}${many > 1 ? "…" + (first + many - 1) : ""}${value === undefined ? "" : "=" + value}`;
     }).join(" ");
   };
-  const describe = (i) => `operation ${index[i]}, ${called(scene.process[i])}, ${TYPE[scene.type[i]]}\n${brief(i)}`;
+  const describe = (i) => `operation ${index[i]}, ${scene.processes[scene.process[i]]}, ${TYPE[scene.type[i]]}\n${brief(i)}`;
 
   const valueOf = (i, k, offset) => {  // what an operation said of an offset: where several values are claimed, its own
     const own = scene.claims && scene.claims[i];
-    const claimed = own && own.find(([key, at]) => key === k && at === offset);
+    const claimed = own && own.find(([key, where]) => key === k && where === offset);
     const value = claimed ? claimed[2] : valueAt[k].get(offset);
     return value === undefined ? undefined : String(value);
   };
 
   // ---- moving
   let due = false;
-  const draw = () => { if (!due) { due = true; requestAnimationFrame(() => { due = false; colours(); drawRows(); drawGrid(); $("range").textContent = `${Math.max(0, Math.round(view.from))} – ${Math.min(scene.size, Math.round(view.to))} of ${scene.size} events`; }); } };
+  const range = () => {
+    const step = (view.to - view.from) / 100, [from, to, whole] = [Math.max(0, view.from), Math.min(size, view.to), size].map((place) => spelled(place, step));
+    return `${from} – ${to} of ${whole}${timed ? "" : " events"}`;
+  };
+  const draw = () => { if (!due) { due = true; requestAnimationFrame(() => { due = false; colours(); drawRows(); drawGrid(); $("range").textContent = range(); }); } };
   const look = (from, to) => {
-    let width = Math.max(least, Math.min(to - from, scene.size * 1.05 + 2));
-    const middle = (from + to) / 2;
-    from = Math.max(-width * 0.05, Math.min(middle - width / 2, scene.size - width * 0.9));
+    const width = Math.max(least, Math.min(to - from, size * 1.2 + 2 * tick));
+    from = Math.max(-width * 0.1, Math.min((from + to) / 2 - width / 2, size - width * 0.85));
     view.from = from; view.to = from + width; draw();
   };
-  const zoom = (factor, at) => {
-    const centre = at ?? (view.from + view.to) / 2;
+  const zoom = (factor, around) => {
+    const centre = around ?? (view.from + view.to) / 2;
     look(centre - (centre - view.from) * factor, centre + (view.to - centre) * factor);
   };
   const pan = (part) => { const d = (view.to - view.from) * part; look(view.from + d, view.to + d); };
-  const all = () => { view.near = null; look(0, scene.size); };
-  const show = (operations, key) => {
-    const inOrder = [...new Set(operations)].sort((a, b) => call[a] - call[b]);
+  const all = () => { view.near = null; look(-0.01 * size, 1.02 * size); };
+  const show = ({ operations, key, offsets }) => {
+    const inOrder = [...new Set(operations)].sort((a, b) => a - b);
     view.marked = new Map(inOrder.map((i, number) => [i, number + 1]));
-    if (key >= 0) { view.key = key; $("key").value = key; }
-    view.near = null;
-    const seen = inOrder.map((i) => (runsOf.get(i) || []).filter(([k]) => k === view.key).map(([k, r]) => [parts[k].offset[r], parts[k].offset[r] + parts[k].count[r] - 1])).filter((r) => r.length);
-    if (seen.length) {  // the offsets that all of them have to do with, or all of their offsets
-      const lows = seen.map((r) => Math.min(...r.map((x) => x[0]))), highs = seen.map((r) => Math.max(...r.map((x) => x[1])));
-      let low = Math.max(...lows), high = Math.min(...highs);
-      if (low > high) { low = Math.min(...lows); high = Math.max(...highs); }
-      if (high - low > 24) high = low + 24;
-      view.near = [view.key, Math.max(-0.9, low - 3.5), high + 3.5];
+    view.key = key; $("key").value = key;
+    view.named = offsets; view.near = null;
+    const k = Math.max(key, 0), runs = inOrder.flatMap((i) => runsOf.get(i) || []).filter((run) => run[0] === k);
+    const wanted = offsets.length ? offsets : runs.map(([, r]) => parts[k].offset[r]);
+    if (wanted.length && (key >= 0 || !offsets.length)) {  // the main offset, and those of the others that are near enough to be told apart
+      const close = wanted.filter((o) => Math.abs(o - wanted[0]) <= 30);
+      view.near = [k, Math.max(-0.9, Math.min(...close) - 3.6), Math.max(...close) + 3.6];
     }
-    if (inOrder.length) {
-      const from = Math.min(...inOrder.map((i) => call[i]));
-      const to = Math.max(...inOrder.map((i) => Math.min(end[i], call[i] + 200)));
-      const margin = Math.max(10, (to - from) * 0.12);
-      look(from - margin, to + margin);
-    } else draw();
+    if (!inOrder.length) return look(-0.01 * size, 1.02 * size);
+    const from = call[inOrder[0]], to = inOrder.reduce((last, i) => Math.max(last, end[i] < Infinity ? end[i] : at(position[i] + 200)), from);
+    const margin = Math.max((to - from) * 0.12, timed ? size / 50 : 10);
+    look(from - margin, to + margin);
   };
-  const witness = () => {
-    const first = scene.classes.find((c) => c.forbidden) || scene.classes[0];
-    if (scene.witness.length) show(scene.witness, first && first.findings.length ? first.findings[0][1] : undefined);
-    else if (first && first.findings.length) show(first.findings[0][2], first.findings[0][1]);
-    else all();
-  };
+  const witness = () => show(scene.headline.operations.length || !scene.classes.length ? scene.headline : scene.classes[0].findings[0]);
   $("in").onclick = () => zoom(0.6); $("out").onclick = () => zoom(1.6);
   $("left").onclick = () => pan(-0.4); $("right").onclick = () => pan(0.4);
   $("all").onclick = all;
   $("witness").onclick = witness;
-  $("witness").hidden = !scene.witness.length && !scene.classes.length;
+  $("witness").hidden = !scene.headline.operations.length && !scene.classes.length;
+  $("axis").onchange = (e) => { useAxis(e.target.value === "time" && Boolean(seconds)); witness(); };
   $("key").onchange = (e) => { view.key = Number(e.target.value); view.near = null; draw(); };
   $("process").onchange = (e) => { view.process = Number(e.target.value); draw(); };
   $("anomaly").onchange = (e) => {
     view.anomaly = e.target.value;
     for (const section of document.querySelectorAll("section[data-class]")) section.hidden = view.anomaly !== "" && section.dataset.class !== view.anomaly;
     const chosen = scene.classes.find((c) => c.name === view.anomaly);
-    if (chosen) show([...new Set(chosen.findings.flatMap((f) => f[2]))]); else witness();
+    if (chosen) show(chosen.findings[0]); else witness();
   };
   document.querySelectorAll("section[data-class]").forEach((section) => {
     const found = scene.classes.find((c) => c.name === section.dataset.class);
     section.addEventListener("click", (e) => {
       const button = e.target.closest("button[data-finding]");
-      if (button) { const [, key, operations] = found.findings[Number(button.dataset.finding)]; show(operations, key); }
+      if (button) show(found.findings[Number(button.dataset.finding)]);
     });
   });
   addEventListener("keydown", (e) => {
@@ -387,26 +445,26 @@
     canvas.addEventListener("pointerleave", () => { $("tip").hidden = true; });
   }
   const tell = (e, canvas) => {
-    const box = canvas.getBoundingClientRect(), at = positionAt(e, canvas), y = e.clientY - box.top;
+    const box = canvas.getBoundingClientRect(), here = positionAt(e, canvas), y = e.clientY - box.top, pixel = 1 / scale(canvas.clientWidth);
     let text = "";
     if (canvas.id === "rows") {
       if (y < scene.lanes.length * laneHeight) {
-        const lane = Math.floor(y / laneHeight), near = scene.marks.filter((m) => m[0] === lane).sort((a, b) => Math.abs(a[1] - at) - Math.abs(b[1] - at))[0];
-        if (near && Math.abs(near[1] - at) * scale(canvas.clientWidth) < 40) text = `${scene.lanes[lane]}: ${near[2]} (event ${near[1]})`;
+        const lane = Math.floor(y / laneHeight), near = scene.marks.filter((m) => m[0] === lane).sort((a, b) => Math.abs(at(a[1]) - here) - Math.abs(at(b[1]) - here))[0];
+        if (near && Math.abs(at(near[1]) - here) < 40 * pixel) text = `${scene.lanes[lane]}: ${near[2]} (event ${near[1]})`;
       } else for (const [p, [top, h]] of placeOfRow) {
         if (y < top || y >= top + h) continue;
-        const list = rows[p], i = list[firstFrom(list, at)];
-        for (const j of [i, list[firstFrom(list, at) + 1]]) if (j !== undefined && call[j] <= at + 0.5 && end[j] + 1 >= at) text = describe(j);
+        for (let j = firstFrom(p, here - 2 * pixel); j < rows[p].length && call[rows[p][j]] <= here + 2 * pixel; j++)
+          if (end[rows[p][j]] + tick + 2 * pixel >= here) text = describe(rows[p][j]);
       }
     } else {
       const k = view.key < 0 ? 0 : view.key, p = parts[k], offset = Math.round(gridBox.low + (1 - y / gridBox.height) * (gridBox.high - gridBox.low));
       let best = -1, distance = Infinity;
       for (let r = 0; r < p.operation.length; r++) {
-        const i = p.operation[r], dx = Math.max(call[i] - at, at - Math.min(end[i], scene.size), 0), dy = Math.max(p.offset[r] - offset, offset - p.offset[r] - p.count[r] + 1, 0);
+        const i = p.operation[r], dx = Math.max(call[i] - here, here - Math.min(end[i], size), 0), dy = Math.max(p.offset[r] - offset, offset - p.offset[r] - p.count[r] + 1, 0);
         const d = dx * scale(canvas.clientWidth) + dy * gridBox.height / (gridBox.high - gridBox.low);
         if (d < distance) { distance = d; best = r; }
       }
-      if (distance < 30) text = `${p.kind[best] ? "polled" : "sent"} offset ${p.offset[best]}${p.count[best] > 1 ? "…" + (p.offset[best] + p.count[best] - 1) : ""}\n${describe(p.operation[best])}`;
+      if (distance < 30) text = `${["sent", "polled", "processed"][p.kind[best]]} offset ${p.offset[best]}${p.count[best] > 1 ? "…" + (p.offset[best] + p.count[best] - 1) : ""}\n${describe(p.operation[best])}`;
     }
     const tip = $("tip");
     tip.hidden = !text; tip.textContent = text;
@@ -414,6 +472,5 @@
   };
   addEventListener("resize", draw);
   matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
-  if (parts.length) $("key").value = 0; else { view.key = -1; $("key").value = -1; }
   witness();
 })();

@@ -1,34 +1,29 @@
 """Writes the page: one file that needs no network. The text is plain HTML; only the drawing needs the script.
 
-The same history and verdict give the same bytes. The page contains no address, not even if a value of the history is
-one.
+The same history and verdict give the same bytes.
 """
 
 from __future__ import annotations
 
-import json
-from html import escape
 from pathlib import Path
-from typing import Any
 
-from tautolog_checkers.guarantees import GUARANTEES
-from tautolog_checkers.history.events import History
+from tautolog_checkers.guarantees import DAMAGE, GUARANTEES
+from tautolog_checkers.history.events import OK, History
 from tautolog_checkers.history.operations import Operation
-from tautolog_checkers.report.page_data import build_page_data, operations_of
-from tautolog_checkers.report.text import abridged, operation_text, shortened
-from tautolog_checkers.verdict import Anomaly, Outcome, Verdict
+from tautolog_checkers.report.lanes import system_lane
+from tautolog_checkers.report.page_data import SHOWN, Report, page_data
+from tautolog_checkers.report.shell import drawn_page, plain
+from tautolog_checkers.report.text import abridged, event_text, operation_text, shortened
+from tautolog_checkers.verdict import Anomaly, Verdict
 
-ASSETS = Path(__file__).parent
-SHOWN = 5
-"""How many anomalies of one class are in the text."""
+FAULTS = 3
+"""How many faults are in the text."""
 
 WITNESSES = 7
 """How many operations of the witness are in the text. The drawing shows all."""
 
 SUPPORTING = 3
 """How many supporting operations are in the text."""
-
-HEADLINES = {Outcome.HOLDS: "Holds", Outcome.UNKNOWN: "Unknown", Outcome.VIOLATED: "Violated"}
 
 
 def write_page(path: str | Path, history: History, verdict: Verdict, title: str = "") -> None:
@@ -46,47 +41,47 @@ def write_page(path: str | Path, history: History, verdict: Verdict, title: str 
 
 def render_page(history: History, verdict: Verdict, title: str = "") -> str:
     """The page as text."""
-    template = (ASSETS / "page.html").read_text(encoding="utf-8")
+    report = Report(history, verdict)
     parts = {
-        "style": (ASSETS / "page.css").read_text(encoding="utf-8"),
-        "script": (ASSETS / "page.js").read_text(encoding="utf-8"),
-        "title": plain(title or "history"),
-        "verdict": str(verdict.outcome),
-        "headline": HEADLINES[verdict.outcome],
-        "story": _explanation(verdict),
+        "story": _explanation(verdict) + _facts(report),
         "summary": _summary(verdict),
-        "witness": _witness(history, verdict),
+        "witness": _witness(report),
         "classes": _classes(verdict),
-        "scene": embedded(build_page_data(history, verdict)),
     }
-    return filled(template, parts)
-
-
-def filled(template: str, parts: dict[str, str]) -> str:
-    """Fill in the placeholders of a template, such as `{{title}}`."""
-    for name, text in parts.items():
-        template = template.replace("{{" + name + "}}", text, 1)
-    return template
-
-
-def plain(text: object) -> str:
-    """Escape text for HTML, so that it contains no address and no placeholder of the template."""
-    return escape(str(text)).replace("://", "&#58;//").replace("{{", "&#123;{")
-
-
-def embedded(scene: dict[str, Any]) -> str:
-    """Convert data for a script element, so that it contains no end tag and no address."""
-    text = json.dumps(scene, ensure_ascii=False, separators=(",", ":"))
-    return text.replace("<", "\\u003c").replace("://", ":\\/\\/")
+    return drawn_page(Path(__file__).parent, title or "history", verdict.outcome, parts, page_data(report))
 
 
 def _explanation(verdict: Verdict) -> str:
-    """Describe the violation for readers who do not know such pages."""
+    """Describe the verdict for readers who do not know such pages."""
     cause = verdict.cause
     if cause is None:
-        return f'<p class="what">{plain(abridged(verdict.reason))}</p>'
+        damaged = any(name in verdict.anomalies for names in DAMAGE.values() for name in names)
+        whole = verdict.holds and verdict.model == "kafka" and not damaged
+        more = ": the checks found no record that is lost, duplicated or out of order" if whole else ""
+        return f'<p class="what">{plain(abridged(verdict.reason))}{more}</p>'
     guarantee = f'<p class="guarantee">Broken guarantee: {plain(GUARANTEES[cause.name])}.</p>'
     return f'<p class="what"><b>{plain(cause.name)}</b> {plain(abridged(cause.text))}</p>{guarantee}'
+
+
+def _facts(report: Report) -> str:
+    """How many records the clients handled, and the first faults."""
+    sentences = []
+    if report.kafka is not None:
+        logs = report.kafka.partitions.values()
+        processed = {one.entries[0] for one in report.kafka.worker_events if one.f == "process" and one.type == OK}
+        counts = f"{sum(len(log.acknowledged) for log in logs):,} acknowledged"
+        counts += f", {len(processed):,} processed" if processed else ""
+        polled = sum(len(log.polled) for log in logs)
+        sentences.append(f"Records: {counts}{f', {polled:,} read' if polled else ''}.")
+    faults = [(position, event) for position, event in report.marks if system_lane(event.process) == "faults"]
+    if faults:
+        listed = ", ".join(f"{event_text(event, 40)} at {_when(report, at)}" for at, event in faults[:FAULTS])
+        sentences.append(f"Faults: {listed}{f' and {len(faults) - FAULTS} more' if len(faults) > FAULTS else ''}.")
+    return f"<p>{plain(' '.join(sentences))}</p>" if sentences else ""
+
+
+def _when(report: Report, position: int) -> str:
+    return f"event {position}" if report.times is None else f"{report.times[position] / 1e9:.3f} s"
 
 
 def _summary(verdict: Verdict) -> str:
@@ -101,17 +96,16 @@ def _summary(verdict: Verdict) -> str:
     return "".join(f"<div><dt>{name}</dt><dd>{plain(text)}</dd></div>" for name, text in rows if text not in {"", 0})
 
 
-def _witness(history: History, verdict: Verdict) -> str:
-    """List the operations of the witness and the steps that no state allows."""
-    if not verdict.witness and not verdict.last_states:
+def _witness(report: Report) -> str:
+    """List the operations that show the anomaly, and the steps that no state allows."""
+    verdict = report.verdict
+    wanted, supporting = set(report.headline.operations), set(verdict.supporting)
+    if not wanted and not verdict.last_states:
         return ""
-    wanted, supporting = set(verdict.witness), set(verdict.supporting)
-    operations = operations_of(history)
-    found = [operation for operation in operations if operation.index in wanted]
-    supporting_operations = [operation for operation in operations if operation.index in supporting]
-    key = None if verdict.cause is None else verdict.cause.key
-    rows = "".join(_row(operation, number, key) for number, operation in enumerate(found[:WITNESSES], 1))
-    rows += "".join(_row(operation, None, key) for operation in supporting_operations[:SUPPORTING])
+    found = [operation for operation in report.operations if operation.index in wanted]
+    supporting_operations = [operation for operation in report.operations if operation.index in supporting]
+    rows = "".join(_row(report, operation, number) for number, operation in enumerate(found[:WITNESSES], 1))
+    rows += "".join(_row(report, operation, None) for operation in supporting_operations[:SUPPORTING])
     hidden = max(0, len(found) - WITNESSES) + max(0, len(supporting_operations) - SUPPORTING)
     more = f'<p class="more">{hidden} more</p>' if hidden else ""
     parts = [f"<h2>The operations that show it</h2><table>{rows}</table>{more}"] if rows else []
@@ -121,25 +115,22 @@ def _witness(history: History, verdict: Verdict) -> str:
     return f'<section id="evidence">{"".join(parts)}</section>'
 
 
-def _row(operation: Operation, number: int | None, key: Any) -> str:
+def _row(report: Report, operation: Operation, number: int | None) -> str:
     """The row of one operation. Operations of the witness have a number, supporting ones have none."""
     end = {"ok": "", "fail": "failed", "info": "unknown"}[operation.type]
     name, badge = ("", f"<i>{number}</i>") if number is not None else (' class="supporting"', "")
     end = end if number is not None else "supporting"
-    when = f"{operation.call}–" + ("" if operation.ret is None else str(operation.ret))
+    lane = shortened(report.lanes[operation.invoked.process], 40)
+    text = operation_text(operation, key=report.headline.key, offsets=report.headline.offsets)
     return (
-        f"<tr{name}><td>{badge}</td><td>{plain(_called(operation.invoked.process))}</td><td>{plain(operation_text(operation, key=key))}</td>"
-        f"<td>{end}</td><td>operation {operation.index}, events {when}</td></tr>"
+        f"<tr{name}><td>{badge}</td><td>{plain(lane)}</td><td>{plain(text)}</td>"
+        f"<td>{end}</td><td>operation {operation.index}, at {_when(report, operation.call)}</td></tr>"
     )
-
-
-def _called(process: Any) -> str:
-    return shortened(process, 40) if isinstance(process, str) else f"process {process}"
 
 
 def _classes(verdict: Verdict) -> str:
     if not verdict.anomalies:
-        return "<p>No anomaly of any class was found.</p>" if verdict.outcome is Outcome.HOLDS else ""
+        return ""
     parts = []
     opening = None if verdict.cause is None else verdict.cause.name
     order = sorted(verdict.anomalies, key=lambda name: (name != opening, name not in verdict.forbidden))
@@ -154,11 +145,9 @@ def _classes(verdict: Verdict) -> str:
             f'<section class="{forbidden}" data-class="{plain(name)}">'
             f"<h3>{plain(name)} <b>{count}</b> <i>{forbidden}</i></h3>{guarantee}<ol>{items}</ol>{more}</section>"
         )
-    return "".join(parts)
+    return f"<aside><h2>Anomalies found</h2>{''.join(parts)}</aside>"
 
 
 def _item(finding: Anomaly, number: int) -> str:
-    operations = ", ".join(map(str, finding.operations))
-    return (
-        f'<li><button data-finding="{number}">{plain(abridged(finding.text))}</button> <small>{operations}</small></li>'
-    )
+    title = f"operations: {', '.join(map(str, finding.operations))}"
+    return f'<li><button data-finding="{number}" title="{title}">{plain(abridged(finding.text))}</button></li>'

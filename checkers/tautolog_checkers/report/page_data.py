@@ -1,24 +1,27 @@
 """The data of the drawing, as lists of small numbers.
 
-The horizontal axis is the position in the history, not the time. Columns are written as differences, and texts share a
-fixed number of bytes, because a page of 100,000 operations must stay small.
+Events are named by their position in the history, and one column gives the time of each. Columns are written as differences, and texts
+share a fixed number of bytes, because a page of 100,000 operations must stay small.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from typing import Any
 
-from tautolog_checkers.history.events import INVOKE, History, is_client
+import attrs
+
+from tautolog_checkers.history.events import INVOKE, OK, Event, History, is_client
 from tautolog_checkers.history.operations import Operation, pair
 from tautolog_checkers.history.problems import HistoryError, Problems
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.kafka.logs import Log
 from tautolog_checkers.kafka.transactions import Transaction
 from tautolog_checkers.report.columns import packed
-from tautolog_checkers.report.text import abridged, cut, operation_text, shortened, text_of
+from tautolog_checkers.report.focus import Focus, focus_of
+from tautolog_checkers.report.lanes import client_lanes, system_lane
+from tautolog_checkers.report.text import cut, event_text, operation_text, shortened, text_of
 from tautolog_checkers.verdict import Verdict
 
 LABELS = 1_200_000
@@ -46,36 +49,87 @@ CLAIMS = 100
 TYPES = ("ok", "fail", "info")
 
 
-def build_page_data(history: History, verdict: Verdict) -> dict[str, Any]:
-    """The data of one history."""
-    operations = operations_of(history)
+SHOWN = 5
+"""How many anomalies of one class a reader can choose."""
+
+SENT, POLLED, PROCESSED = KINDS = range(3)
+"""What an operation did with a range of offsets."""
+
+UNDRAWN = ("rules", "final-read")
+"""Events that describe the history. Nothing happened in them."""
+
+
+class Report:
+    """A history, prepared for the text and the drawing of its page.
+
+    Attributes:
+        operations: in the order of their calls. Malformed events are left out.
+        kafka: the partitions of a history of sends and polls; None for any other history.
+        lanes: process -> the name of its lane.
+        marks: the events of the system, each with its position.
+        times: position -> nanoseconds since the run began. None if the history has no times.
+        headline: what shows the anomaly that the verdict names.
+
+    """
+
+    def __init__(self, history: History, verdict: Verdict) -> None:
+        self.history, self.verdict = history, verdict
+        lenient = History(history.events, Problems(history.problems.file, lenient=True), history.format)
+        self.operations = sorted(pair(lenient), key=lambda operation: operation.call)
+        self.kafka = _kafka_history(history, verdict)
+        self.lanes = client_lanes(history, self.operations, kafka=verdict.model == "kafka")
+        self.marks = [
+            (position, event)
+            for position, event in enumerate(history.events)
+            if not is_client(event.process) and event.f not in UNDRAWN
+        ]
+        self.times = _times(history.events)
+        focus = Focus(None, (), ()) if verdict.cause is None else focus_of(verdict.cause, self.kafka)
+        self.headline = focus if self.kafka is not None else attrs.evolve(focus, operations=verdict.witness)
+
+
+def _times(events: list[Event]) -> list[int] | None:
+    times = [event.time for event in events if event.time is not None and event.f not in UNDRAWN]
+    if not times or max(times) == times[0] or any(event.time is None and is_client(event.process) for event in events):
+        return None
+    # A simulation and Jepsen count from the start of the run. Their times are kept, because other reports print them.
+    origin = 0 if 0 <= times[0] <= max(times) - times[0] else times[0]
+    # Programs that share a file read the clock before they write, so a time can be less than the one before it.
+    return list(accumulate((0 if event.time is None else max(0, event.time - origin) for event in events), max))
+
+
+def page_data(report: Report) -> dict[str, Any]:
+    """The data of the drawing."""
+    verdict, operations, kafka = report.verdict, report.operations, report.kafka
     number = {operation.index: place for place, operation in enumerate(operations)}
-    processes = list(dict.fromkeys(operation.invoked.process for operation in operations))
-    processes.sort(key=_sort_key)
     functions = list(dict.fromkeys(operation.invoked.f for operation in operations))
-    shown = {index for examples in verdict.examples.values() for finding in examples for index in finding.operations}
-    shown.update(verdict.witness, verdict.supporting)
-    rows = {process: row for row, process in enumerate(processes)}
+    findings = {
+        name: [focus_of(found, kafka) for found in examples[:SHOWN]] for name, examples in verdict.examples.items()
+    }
+    shown = {index for examples in findings.values() for focus in examples for index in focus.operations}
+    shown.update(report.headline.operations, verdict.supporting)
+    rows = {name: row for row, name in enumerate(dict.fromkeys(report.lanes.values()))}
     kinds = {f: kind for kind, f in enumerate(functions)}
     calls = [operation.call for operation in operations]
     scene: dict[str, Any] = {
-        "size": len(history.events),
-        "processes": _names(processes),
+        "size": len(report.history.events),
+        "processes": _names(list(rows)),
         "functions": functions,
         "call": packed(_deltas(calls)),
         "length": packed(-1 if operation.ret is None else operation.ret - operation.call for operation in operations),
-        "process": packed(rows[operation.invoked.process] for operation in operations),
+        "process": packed(rows[report.lanes[operation.invoked.process]] for operation in operations),
         "type": packed(TYPES.index(operation.type) for operation in operations),
         "function": packed(kinds[operation.invoked.f] for operation in operations),
-        "witness": _numbers(verdict.witness, number),
         "supporting": _numbers(verdict.supporting, number),
         "order": packed(_deltas(_numbers(verdict.certificate, number))),
         "illegal": _numbers((index for state in verdict.last_states for index in state.operations), number),
-        **_lanes(history),
+        **_marks(report.marks),
     }
+    if report.times is not None:
+        unit = 10 ** max(0, len(str(report.times[-1] // len(report.times))) - 4)  # about three digits for an event
+        scene |= {"time": packed(_deltas([time // unit for time in report.times])), "unit": unit}
     if [operation.index for operation in operations] != calls:
         scene["index"] = packed(_deltas([operation.index for operation in operations]))
-    kafka = _kafka_history(history, verdict)
     partitions, every = ({}, 1) if kafka is None else _partitions(kafka, number, shown)
     places: dict[str, int] = {}
     if kafka is not None and partitions:
@@ -89,47 +143,23 @@ def build_page_data(history: History, verdict: Verdict) -> dict[str, Any]:
         places = {str(key): place for place, key in enumerate(verdict.partitions)}
         scene["key"] = packed(places.get(str((op.invoked.extra or {}).get("key")), -1) for op in operations)
     scene["labels"] = _labels(operations, shown, few=bool(partitions))
-    scene["classes"] = _classes(verdict, number, places)
-    return scene
 
+    def drawn(focus: Focus) -> dict[str, Any]:
+        key = places.get(str(focus.key), -1)
+        return {"key": key, "offsets": focus.offsets, "operations": _numbers(focus.operations, number)}
 
-def _classes(verdict: Verdict, number: dict[int, int], places: dict[str, int]) -> list[dict[str, Any]]:
-    """The classes with their examples: the text, the number of the key, and the operations."""
-    return [
-        {
-            "name": name,
-            "count": verdict.anomalies[name],
-            "forbidden": name in verdict.forbidden,
-            "findings": [
-                [abridged(found.text), places.get(str(found.key), -1), _numbers(found.operations, number)]
-                for found in examples
-            ],
-        }
-        for name, examples in verdict.examples.items()
+    scene["headline"] = drawn(report.headline)
+    scene["classes"] = [
+        {"name": name, "count": verdict.anomalies[name], "findings": list(map(drawn, examples))}
+        for name, examples in findings.items()
     ]
-
-
-def _sort_key(process: Any) -> tuple[Any, ...]:
-    """A sort key for processes: numbers by size, then names, with the numbers in them by size."""
-    if not isinstance(process, str):
-        return 0, process
-    return (
-        1,
-        [(int(part), "") if part.isdecimal() else (-1, part) for part in re.split(r"(\d{1,18})", process)],
-        process,
-    )
+    return scene
 
 
 def _names(names: list[Any]) -> list[str]:
     """Shorten names so that all fit."""
     share = max(12, min(200, NAMES // max(1, len(names))))
     return [cut(str(name), share) for name in names]
-
-
-def operations_of(history: History) -> list[Operation]:
-    """The operations in the order of their calls. Malformed events are left out."""
-    lenient = History(history.events, Problems(history.problems.file, lenient=True), history.format)
-    return sorted(pair(lenient), key=lambda operation: operation.call)
 
 
 def _numbers(indexes: Iterable[int], number: dict[int, int]) -> list[int]:
@@ -140,18 +170,20 @@ def _deltas(values: list[int]) -> list[int]:
     return values[:1] + [after - before for before, after in pairwise(values)]
 
 
-def _lanes(history: History) -> dict[str, Any]:
-    """The events of the system."""
+def _marks(events: list[tuple[int, Event]]) -> dict[str, Any]:
+    """The events of the system as (lane, position, text), and the positions between which a killed process was down."""
     names: dict[str, int] = {}
-    marks = []
-    count = sum(not is_client(event.process) for event in history.events)
-    share = max(8, min(80, MARKS // max(1, count)))
-    for position, event in enumerate(history.events):
-        if isinstance(event.process, str) and not is_client(event.process):
-            lane = names.setdefault(event.process, len(names))
-            text = event.f if event.value is None else f"{event.f} {cut(text_of(event.value), share)}"
-            marks.append([lane, position, ("→ " if event.type == INVOKE else "") + text])
-    return {"lanes": list(names), "marks": marks}
+    marks, down = [], []
+    killed: dict[str, int] = {}
+    share = max(8, min(80, MARKS // max(1, len(events))))
+    for position, event in events:
+        lane = names.setdefault(system_lane(event.process), len(names))
+        marks.append([lane, position, ("→ " if event.type == INVOKE else "") + event_text(event, share)])
+        if event.f == "kill":
+            killed.setdefault(text_of(event.value), position)
+        elif event.f == "restart" and text_of(event.value) in killed:
+            down.append([killed.pop(text_of(event.value)), position])
+    return {"lanes": list(names), "marks": marks, "down": down}
 
 
 def _labels(operations: list[Operation], shown: set[int], *, few: bool) -> dict[str, str]:
@@ -160,7 +192,12 @@ def _labels(operations: list[Operation], shown: set[int], *, few: bool) -> dict[
     labels = {}
     for number, operation in enumerate(operations):
         important = operation.index in shown
-        if few and not important and operation.invoked.f in {"send", "poll", "txn"} and len(operations) > 20_000:
+        if (
+            few
+            and not important
+            and operation.invoked.f in {"send", "poll", "txn", "process"}
+            and len(operations) > 20_000
+        ):
             continue
         labels[str(number)] = (
             operation_text(operation, 400) if important else cut(operation_text(operation, share), share)
@@ -173,9 +210,14 @@ def _kafka_history(history: History, verdict: Verdict) -> KafkaHistory | None:
     if verdict.model != "kafka":
         return None
     try:
-        return KafkaHistory(History(history.events, Problems(lenient=True))).build_partitions()
+        kafka = KafkaHistory(History(history.events, Problems(lenient=True))).build_partitions()
     except HistoryError:
         return None
+    for event in kafka.worker_events:  # the history of a worker alone has no sends and no polls
+        for key, _ in event.entries if event.f != "effect" else ():
+            if key not in kafka.partitions:
+                kafka.partitions[key] = Log()
+    return kafka
 
 
 def _claims(
@@ -199,13 +241,18 @@ def _claims(
 
 
 def _partitions(kafka: KafkaHistory, number: dict[int, int], shown: set[int]) -> tuple[dict[Any, dict[str, Any]], int]:
-    """The partitions: which operation sent and polled which offsets, and the values.
+    """The partitions: which operation sent, polled and processed which offsets, and the values.
 
     If there are too many, only every n-th operation is included. n is the second result.
     """
     runs: dict[Any, list[tuple[int, int, int, int]]] = {key: [] for key in kafka.partitions}
     for transaction in kafka.transactions:
         _runs(transaction, number[transaction.index], kafka, runs)
+    for event in kafka.worker_events:
+        if event.f in {"process", "dead-letter"} and event.type == OK:
+            runs[event.entries[0][0]].append((number[event.index], PROCESSED, event.entries[0][1], 1))
+        for key, offset, *_ in event.records if event.f == "share-fetch" else ():
+            runs[key].append((number[event.index], POLLED, offset, 1))
     size = sum(len(log.slots) for log in kafka.partitions.values())
     limit = VALUES // max(1, size)
     every = -(-sum(map(len, runs.values())) // RUNS) or 1
@@ -217,7 +264,7 @@ def _partitions(kafka: KafkaHistory, number: dict[int, int], shown: set[int]) ->
         partitions[key] = {
             "operation": packed(_deltas([line[0] for line in lines])),
             "offset": packed(_deltas([line[2] for line in lines])),
-            "run": packed(2 * line[3] + line[1] for line in lines),
+            "run": packed(len(KINDS) * line[3] + line[1] for line in lines),
             "offsets": _spans(sorted(log.slots)) if limit >= SHORTEST else [],
             "values": _values(log, limit) if limit >= SHORTEST else [],
         }
@@ -227,14 +274,14 @@ def _partitions(kafka: KafkaHistory, number: dict[int, int], shown: set[int]) ->
 def _runs(
     transaction: Transaction, number: int, kafka: KafkaHistory, runs: dict[Any, list[tuple[int, int, int, int]]]
 ) -> None:
-    """The offsets of one operation as ranges: (operation, 0 for sent or 1 for polled, first offset, length)."""
+    """The offsets of one operation as ranges: (operation, kind, first offset, length)."""
     for key, pairs in transaction.writes.items():
         log = kafka.partitions[key]
         sent = [offset if offset is not None else _where(log, value) for offset, value in pairs]
-        runs[key].extend((number, 0, first, many) for first, many in _spans([o for o in sent if o is not None]))
+        runs[key].extend((number, SENT, first, many) for first, many in _spans([o for o in sent if o is not None]))
     for key, (offsets, _) in transaction.reads.items():
         polled = [offset for offset in offsets if offset is not None]
-        runs[key].extend((number, 1, first, many) for first, many in _spans(polled))
+        runs[key].extend((number, POLLED, first, many) for first, many in _spans(polled))
 
 
 def _where(log: Log, value: Any) -> int | None:

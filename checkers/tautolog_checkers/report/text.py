@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from typing import Any
 
+from tautolog_checkers.history.events import Event
 from tautolog_checkers.history.operations import Operation
 from tautolog_checkers.linearizability.operations import ANSWERING
 
@@ -12,27 +14,35 @@ FEW = 3
 """Up to how many records of a partition are listed one by one."""
 
 
-def operation_text(operation: Operation, limit: int = 160, key: Any = None) -> str:
+def operation_text(operation: Operation, limit: int = 160, key: Any = None, offsets: Sequence[int] = ()) -> str:
     """Describe one operation: `write 1`, `read → 2`, `send x: a at 0`, `poll x: 4 records at 0…3`.
 
     Args:
         operation: the operation.
         limit: the greatest number of characters.
         key: the partition that matters. Of the others only the number is given.
+        offsets: the offsets in it that matter. If there are any, other partitions are left out.
 
     """
     invoked, completed = operation.invoked, operation.completed
     asked, told = invoked.value, None if completed is None else completed.value
     if invoked.f in {"send", "poll", "txn"}:
-        steps = _steps(asked if told is None else told)
+        steps = _steps(asked if told is None else told, {str(key): offsets})
         if steps is not None:
-            return shortened(_about(steps, key) or f"{invoked.f} → nothing", limit)
+            return shortened(_about(steps, key, alone=bool(offsets)) or f"{invoked.f} → nothing", limit)
     if asked is None and told is not None:
         return shortened(f"{invoked.f} → {text_of(told)}", limit)
     words = invoked.f if asked is None else f"{invoked.f} {text_of(asked)}"
     if told is None and operation.ok and invoked.f in ANSWERING:
         return shortened(f"{words} → null", limit)
     return shortened(words if told is None or told == asked else f"{words} → {text_of(told)}", limit)
+
+
+def event_text(event: Event, limit: int = 80) -> str:
+    """Describe an event of the system: `kill broker-1`."""
+    if event.value is None:
+        return event.f
+    return f"{event.f} {cut(event.value if isinstance(event.value, str) else text_of(event.value), limit)}"
 
 
 def text_of(value: Any) -> str:
@@ -61,15 +71,15 @@ def abridged(text: str, limit: int = 280) -> str:
     return text if len(text) <= limit else f"{text[: limit * 3 // 4]} … {text[3 - limit // 4 :]}"
 
 
-def _about(steps: list[tuple[str, str]], key: Any) -> str:
+def _about(steps: list[tuple[str, str]], key: Any, *, alone: bool) -> str:
     wanted = [words for name, words in steps if name == str(key)]
-    others = len({name for name, _ in steps if name != str(key)})
+    others = 0 if alone else len({name for name, _ in steps if name != str(key)})
     if not wanted:
         return "; ".join(words for _, words in steps)
     return "; ".join(wanted) + (f" (and {others} other partition{'s' * (others > 1)})" if others else "")
 
 
-def _steps(value: Any) -> list[tuple[str, str]] | None:
+def _steps(value: Any, wanted: dict[str, Sequence[int]]) -> list[tuple[str, str]] | None:
     """The steps of a send, poll or txn as (partition, text). Returns None for any other value."""
     words: list[tuple[str, str]] = []
     if not isinstance(value, list | tuple):
@@ -82,16 +92,34 @@ def _steps(value: Any) -> list[tuple[str, str]] | None:
             pair = step[2] if isinstance(step[2], list | tuple) else (None, step[2])
             sent.setdefault(str(step[1]), []).append(pair)
         elif step[0] == "poll":
-            words += _describe_sends(sent)
+            words += _describe_sends(sent, wanted)
             polled = step[1] if len(step) > 1 and isinstance(step[1], dict) else {}
-            words += [(str(key), f"poll {key}: {_records(pairs)}") for key, pairs in polled.items() if pairs]
-    return words + _describe_sends(sent)
+            words += [
+                (str(key), f"poll {key}: {_polled(pairs, wanted.get(str(key), ()))}")
+                for key, pairs in polled.items()
+                if pairs
+            ]
+    return words + _describe_sends(sent, wanted)
 
 
-def _describe_sends(sent: dict[str, list[Any]]) -> list[tuple[str, str]]:
-    words = [(key, f"send {key}: {_records(pairs)}") for key, pairs in sent.items()]
+def _describe_sends(sent: dict[str, list[Any]], wanted: dict[str, Sequence[int]]) -> list[tuple[str, str]]:
+    words = [(key, f"send {key}: {_chosen(pairs, wanted.get(key, ()))}") for key, pairs in sent.items()]
     sent.clear()
     return words
+
+
+def _polled(pairs: Any, offsets: Sequence[int]) -> str:
+    """The records of a poll. If it has none of the offsets that matter, this is said."""
+    missing = offsets and not any(pair[0] in offsets for pair in pairs)
+    return _chosen(pairs, offsets) + (f", but nothing at {offsets[0]}" if missing else "")
+
+
+def _chosen(pairs: Any, offsets: Sequence[int]) -> str:
+    """The records at these offsets, and the number of the others."""
+    chosen = [pair for pair in pairs if pair[0] in offsets]
+    if not chosen or len(pairs) <= FEW:
+        return _records(pairs)
+    return _records(chosen) + (f" (among {len(pairs)} records)" if len(chosen) < len(pairs) else "")
 
 
 def _records(pairs: Any) -> str:

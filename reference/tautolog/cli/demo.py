@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import click
 
@@ -21,12 +21,6 @@ if TYPE_CHECKING:
     from tautolog_checkers import Verdict
 
 EPILOG = "Names for --break: " + "; ".join(f"{name} ({what})" for name, what in BREAKS.items()) + "."
-ROWS: Final = {
-    "lost": ("inconsistent-offsets", "vanished", "lost-write", "unseen", "unprocessed", "committed-unread"),
-    "duplicated": ("duplicate", "sequence-duplicate"),
-    "out of order": ("order-per-key", "nonmonotonic-send"),
-}
-"""Row of the table -> the anomalies that it counts. One record can show several of them, so the largest number is printed."""
 
 
 @click.command(epilog=EPILOG)
@@ -108,11 +102,13 @@ def _run(out: Path, brokers: int, defect: str | None, console: Console) -> Measu
 def _print_table(console: Console, measured: Measurements, verdict: Verdict) -> None:
     from rich.table import Table
 
+    from tautolog_checkers.guarantees import DAMAGE
+
     table = Table(show_header=False, box=None, pad_edge=False)
     unknown = f", {measured.unknown} unknown" if measured.unknown else ""
     table.add_row("acknowledged", count(measured.acknowledged, "order") + unknown)
     table.add_row("processed", count(measured.processed, "order"))
-    for row, classes in ROWS.items():
+    for row, classes in DAMAGE.items():  # one record can show several classes, so the largest number is printed
         table.add_row(row, str(max(verdict.anomalies.get(name, 0) for name in classes)))
     restart = f"the restart took {measured.restart_seconds:.2f} s"
     table.add_row("unavailable", f"{measured.unavailable_seconds:.2f} s after kill -9 ({restart})")

@@ -20,7 +20,7 @@ from tautolog.campaign.drawing.watching import Message, Watch
 from tautolog.sim.faults import Fault
 from tautolog.testing.world import TEST
 from tautolog_checkers import Outcome
-from tautolog_checkers.report.page import plain
+from tautolog_checkers.report.shell import plain
 
 APPLICATIONS: Final = "applications"
 """The name of the first view."""

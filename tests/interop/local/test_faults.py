@@ -18,13 +18,13 @@ import pytest
 
 from support.raw_client import RawClient
 from support.served import TIMEOUT_S, wait_for
-from tautolog.cli.demo import ROWS
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.demo.broker import Brokers
 from tautolog.demo.run import PRODUCER, TOPIC, kill_the_leader, leader, run_with
 from tautolog.local.load.clients import silence_client_log
 from tautolog.local.proxy import Proxy
 from tautolog_checkers import check_history
+from tautolog_checkers.guarantees import DAMAGE
 from tautolog_checkers.history.jsonl import read_jsonl
 
 
@@ -114,9 +114,9 @@ def assert_holds(measured):
     """The verdict of the checkers is 'holds', and no row of the demo's table shows an anomaly."""
     verdict = check_history(read_jsonl(measured.history))
     assert str(verdict.outcome) == "holds", verdict
-    assert {row: sum(verdict.anomalies.get(name, 0) for name in names) for row, names in ROWS.items()} == dict.fromkeys(
-        ROWS, 0
-    )
+    assert {
+        row: sum(verdict.anomalies.get(name, 0) for name in names) for row, names in DAMAGE.items()
+    } == dict.fromkeys(DAMAGE, 0)
 
 
 @pytest.mark.parametrize(

@@ -16,9 +16,13 @@ from tautolog_checkers.kafka.rules import CLASSES
 from tautolog_checkers.report import page_data as scene_module
 from tautolog_checkers.report.columns import packed
 from tautolog_checkers.report.page import render_page
-from tautolog_checkers.report.page_data import build_page_data
+from tautolog_checkers.report.page_data import Report, page_data
 from tautolog_checkers.report.text import abridged, cut, operation_text
 from tautolog_checkers.verdict import Outcome, Verdict
+
+
+def build_page_data(events, verdict):
+    return page_data(Report(events, verdict))
 
 
 def history(link="a"):
@@ -60,7 +64,7 @@ def test_page_explains_the_anomaly_and_lists_its_operations():
     assert "<h1>Violated</h1>" in words
     assert "<b>lost-write</b> b was written to 1 and never read, but the later record d was read" in words
     assert "Broken guarantee: a consumer that has read past a written record has also read that record." in words
-    assert re.search(r"<tr><td><i>1</i></td><td>process 0</td><td>send 1: &quot;b&quot; at 1</td>", words)
+    assert re.search(r"<tr><td><i>1</i></td><td>producer</td><td>send 1: &quot;b&quot; at 1</td>", words)
 
 
 def test_every_class_has_a_guarantee():
@@ -127,8 +131,8 @@ def test_small_numbers_are_packed_in_one_character():
 def test_process_names_are_sorted_naturally():
     events = [Event(n, name, "invoke", "write", n) for n, name in enumerate(["w-10", "b", "w-9", 10, 9, "w-9-1"])]
     assert build_page_data(History(events), check_history(events))["processes"] == [
-        "9",
-        "10",
+        "process 9",
+        "process 10",
         "b",
         "w-9",
         "w-9-1",
@@ -176,8 +180,10 @@ def test_large_history_draws_a_sample_and_the_witness(monkeypatch):
     everything = build_page_data(events, verdict)
     monkeypatch.setattr(scene_module, "RUNS", 3)
     thinned = build_page_data(events, verdict)
+    sample = build_page_data(events, Verdict(outcome=Outcome.HOLDS, model="kafka"))
+    assert sample["partitions"][0]["operation"] == packed([0, 2, 2, 0])
     assert (everything["every"], thinned["every"]) == (1, 2)
-    assert thinned["partitions"][0]["operation"] == packed([0, 1, 1, 2, 0]), "operation 1 is the witness"
+    assert thinned["partitions"][0]["operation"] == packed([0, 1, 1, 1, 1, 0]), "operations 1 and 3 show anomalies"
 
 
 @pytest.mark.nightly
@@ -222,9 +228,9 @@ for (const key of ["+", "-", "ArrowLeft", "ArrowRight", "0", "w"]) dispatchEvent
 def test_browser_shows_the_page_at_the_witness_without_errors(tmp_path):
     text = page()
     shown = in_browser(tmp_path, text)
-    assert re.search(r'<output id="range">\d+ – \d+ of 12 events', shown)
+    assert re.search(r'<output id="range">[\d.]+ s – [\d.]+ s of 0.0000110+ s', shown)
     scene = json.loads(re.search(r'id="scene">(.*?)</script>', text, re.DOTALL).group(1))
-    assert scene["witness"] == [1], "the send of b"
+    assert scene["headline"] == {"key": 0, "offsets": [1], "operations": [1, 4]}, "the send of b, and the poll"
     assert '<option value="0">1</option>' in shown
 
 

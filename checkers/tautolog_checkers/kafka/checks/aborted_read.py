@@ -28,5 +28,6 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
             for value in [value for value in values if value in failed[key]]:
                 writer = writers[value]
                 anomalies.add(
-                    ANOMALY, key, (writer.index, reader.index), "{} was polled from {}, but its send failed", value, key
-                )
+                    ANOMALY, key, (writer.index, reader.index), "{} was polled from {}, but its send failed", value, key,
+                    records=(value,),
+                )  # fmt: skip

@@ -54,7 +54,7 @@ def _processed(events: list[WorkerEvent], processed: list[WorkerEvent], anomalie
             reported.add(record)
             anomalies.add(
                 ANOMALY, key, (before.index, entry.index), "offset {} of {} was committed and then processed again",
-                offset, key,
+                offset, key, offsets=(offset,),
             )  # fmt: skip
 
 
@@ -130,7 +130,7 @@ def _polled(history: KafkaHistory, anomalies: Anomalies) -> None:
                 taken.reported.add(place)
                 anomalies.add(
                     ANOMALY, key, (before.index, reader.index), "offset {} of {} was consumed {}", offset, key,
-                    "by two transactions" if both else "again after it had been committed",
+                    "by two transactions" if both else "again after it had been committed", offsets=(offset,),
                 )  # fmt: skip
 
 

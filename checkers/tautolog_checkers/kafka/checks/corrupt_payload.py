@@ -22,5 +22,5 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
                 writer = log.writers[min(sent, key=repr)]
                 anomalies.add(
                     ANOMALY, key, (writer.index, claimants[key, offset, strange[0]]), "offset {} of {} was polled as {}, which nobody sent", offset, key,
-                    strange[0],
+                    strange[0], offsets=(offset,),
                 )  # fmt: skip

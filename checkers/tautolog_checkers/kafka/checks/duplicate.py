@@ -26,4 +26,6 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
             if len(places) > 1:
                 writer = log.writers.get(value)
                 operations = () if writer is None else (writer.index,)
-                anomalies.add(ANOMALY, key, operations, "{} is at the offsets {} of {}", value, places, key)
+                anomalies.add(
+                    ANOMALY, key, operations, "{} is at the offsets {} of {}", value, places, key, offsets=places
+                )

@@ -100,7 +100,8 @@ def _committed(events: list[WorkerEvent], anomalies: Anomalies) -> None:
             last, possible = (None, set()) if register is None else register.at(entry.call, entry.ret)
             if last is not None and offset is not None and offset < last[1] and offset not in possible:
                 anomalies.add(
-                    BACK, key, (last[0].index, entry.index), "{} was committed for {}, but a later request returned {}", last[1], key, offset
+                    BACK, key, (last[0].index, entry.index), "{} was committed for {}, but a later request returned {}", last[1], key, offset,
+                    offsets=(last[1], offset),
                 )  # fmt: skip
 
 

@@ -50,7 +50,7 @@ def _vanished(history: KafkaHistory, final: Contents, anomalies: Anomalies) -> N
                     known[key, offset] = (sender, value, "acknowledged")
                 elif value not in remaining.get(key, ()):
                     text = "{} was acknowledged in {}, but the last read did not find it"
-                    anomalies.add(VANISHED, key, (sender.index,), text, value, key)
+                    anomalies.add(VANISHED, key, (sender.index,), text, value, key, records=(value,))
     for reader in history.transactions:
         for key, (offsets, values) in reader.reads.items() if reader.type == OK else ():
             writers = history.partitions[key].writers
@@ -63,7 +63,7 @@ def _vanished(history: KafkaHistory, final: Contents, anomalies: Anomalies) -> N
         if found != value:
             anomalies.add(
                 VANISHED, key, (operation.index,), "{} was {} at offset {} of {}, but the last read found {} there",
-                value, how, offset, key, found,
+                value, how, offset, key, found, offsets=(offset,),
             )  # fmt: skip
 
 
@@ -88,5 +88,5 @@ def _committed_unread(history: KafkaHistory, final: Contents, anomalies: Anomali
                 if offset not in read:
                     anomalies.add(
                         UNREAD, key, (commit.index,), "group {} committed {} of {}, but no member had polled offset {}",
-                        group, committed, key, offset,
+                        group, committed, key, offset, offsets=(offset,),
                     )  # fmt: skip

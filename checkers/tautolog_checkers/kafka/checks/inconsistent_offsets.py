@@ -23,4 +23,4 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
                 else f"{len(values)} values: {values[0]!r}, {values[1]!r}, …"
             )
             operations = tuple(claimants[key, offset, value] for value in values)
-            anomalies.add(ANOMALY, key, operations, "offset {} of {} holds {}", offset, key, named)
+            anomalies.add(ANOMALY, key, operations, "offset {} of {} holds {}", offset, key, named, offsets=(offset,))

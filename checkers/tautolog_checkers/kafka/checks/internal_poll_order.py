@@ -27,5 +27,5 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
                 if old is not None and new is not None and new != old + 1:
                     anomalies.add(
                         SKIP if new > old else BACK, key, (operation.index,), "one operation polled {} of {} after {}",
-                        values[number], key, values[number - 1],
+                        values[number], key, values[number - 1], records=(values[number], values[number - 1]),
                     )  # fmt: skip

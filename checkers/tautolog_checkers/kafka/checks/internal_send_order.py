@@ -28,5 +28,5 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
                 if old is not None and new is not None and new != old + 1:
                     anomalies.add(
                         SKIP if new > old else BACK, key, (operation.index,), "one operation sent {} to {} after {}",
-                        pairs[number][1], key, pairs[number - 1][1],
+                        pairs[number][1], key, pairs[number - 1][1], records=(pairs[number][1], pairs[number - 1][1]),
                     )  # fmt: skip

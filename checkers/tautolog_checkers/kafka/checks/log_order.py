@@ -39,7 +39,7 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
             other = ends[sign]
             anomalies.add(
                 ANOMALY, key, (other, writer.index), "{} was sent to {} after a record at its place or a later one was known",
-                value, key,
+                value, key, records=(value,),
             )  # fmt: skip
 
 

@@ -28,7 +28,7 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
             if writer is not None and history.logs.took_effect(writer):
                 anomalies.add(
                     ANOMALY, key, (writer.index,), "{} was written to {} and never read, but the later record {} was read",
-                    value, key, log.values[bound],
+                    value, key, log.values[bound], records=(value,),
                 )  # fmt: skip
 
 

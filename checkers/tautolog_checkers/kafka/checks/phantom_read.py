@@ -36,5 +36,6 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
                 if value in wanted:
                     wanted.discard(value)
                     anomalies.add(
-                        ANOMALY, key, (reader.index,), "{} was polled from {}, but nobody sent it", value, key
-                    )
+                        ANOMALY, key, (reader.index,), "{} was polled from {}, but nobody sent it", value, key,
+                        records=(value,),
+                    )  # fmt: skip

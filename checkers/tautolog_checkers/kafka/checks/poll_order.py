@@ -46,7 +46,7 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
             if before is not None and first is not None and before[1] is not None and first != before[1] + 1:
                 anomalies.add(
                     SKIP if first > before[1] else BACK, key, (before[2], step.index), "process {} polled {} of {} after {}",
-                    step.process, values[0], key, before[0],
+                    step.process, values[0], key, before[0], records=(values[0], before[0]),
                 )  # fmt: skip
             if step.type == OK:
                 mine[key] = (values[-1], span[1], step.index)

@@ -25,6 +25,7 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
             own = [value for _, value in pairs if value in read]
             if own:
                 anomalies.add(
-                    ANOMALY, key, (operation.index,), "{} was polled from {} by the operation that sent it", own[0], key
-                )
+                    ANOMALY, key, (operation.index,), "{} was polled from {} by the operation that sent it", own[0], key,
+                    records=own[:1],
+                )  # fmt: skip
                 break

@@ -64,7 +64,7 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
             if record in processed:
                 anomalies.add(
                     BOTH, record[1], (processed[record][0].index, dead_lettered[record][0].index),
-                    "offset {} of {} was processed and dead-lettered", record[2], record[1],
+                    "offset {} of {} was processed and dead-lettered", record[2], record[1], offsets=(record[2],),
                 )  # fmt: skip
         _order([entry for entry in (*events, *uncertain) if entry.f == "process"], anomalies)
         _window(history, processed, anomalies)
@@ -80,7 +80,7 @@ def _unprocessed(
                 if (group, key, offset) not in handled:
                     anomalies.add(
                         UNPROCESSED, key, (index,), "{} at offset {} of {} was acknowledged but not processed{}", value,
-                        offset, key, "" if group is None else f" by {group}",
+                        offset, key, "" if group is None else f" by {group}", offsets=(offset,),
                     )  # fmt: skip
 
 
@@ -174,7 +174,7 @@ def _order(entries: list[WorkerEvent], anomalies: Anomalies) -> None:
         if first and before is not None and offset < before[0]:
             anomalies.add(
                 ORDER, key, (before[1], entry.index), "offset {} of {} was processed after {}, which has the same key",
-                offset, key, before[0],
+                offset, key, before[0], offsets=(offset, before[0]),
             )  # fmt: skip
         heapq.heappush(ended, (entry.ret, offset, entry.index, lane))
 

@@ -42,6 +42,6 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
             if before is not None and before[1] is not None and first is not None and first <= before[1]:
                 anomalies.add(
                     ANOMALY, key, (before[2], step.index), "process {} sent {} to {} after {}, but it is stored before it",
-                    step.process, pairs[0][1], key, before[0],
+                    step.process, pairs[0][1], key, before[0], records=(pairs[0][1], before[0]),
                 )  # fmt: skip
             mine[key] = (pairs[-1][1], place, step.index)

@@ -67,13 +67,13 @@ def _follow(who: Producer, listed: list[tuple[int, int, int]], unknown: set[int]
         if sequence in seen:
             anomalies.add(
                 DUPLICATE, key, (one, other), "at offset {} of {} producer {} has sequence {} again", offset, key, producer,
-                sequence,
+                sequence, offsets=(offset,),
             )  # fmt: skip
             continue
         if seen and not _is_explained(before, sequence, unknown):
             anomalies.add(
                 GAP, key, (one, other), "at offset {} of {} producer {} has sequence {} after {}", offset, key, producer,
-                sequence, before,
+                sequence, before, offsets=(offset,),
             )  # fmt: skip
         seen.add(sequence)
         before, one = sequence, other

@@ -44,15 +44,20 @@ def _deliveries(history: KafkaHistory, fetch: WorkerEvent, finishing: Finishing,
         for answer in finishing.get((fetch.group, key, offset), ()):
             if answer.ret < fetch.call and answer.broker == fetch.broker:
                 text = "offset {} of {} was delivered again after its acknowledgement was confirmed"
-                anomalies.add(REDELIVERED, key, (answer.index, fetch.index), text, offset, key)
+                anomalies.add(REDELIVERED, key, (answer.index, fetch.index), text, offset, key, offsets=(offset,))
                 break
         if fetch.delivery_limit is not None and count > fetch.delivery_limit:
             text = "offset {} of {} was delivered {} times, but the limit is {}"
-            anomalies.add(BEYOND_LIMIT, key, (fetch.index,), text, offset, key, count, fetch.delivery_limit)
+            anomalies.add(
+                BEYOND_LIMIT, key, (fetch.index,), text, offset, key, count, fetch.delivery_limit, offsets=(offset,)
+            )
         log = history.partitions.get(key)
         if log is not None and offset in log.slots and value not in log.claimed(offset):
             text = "{} was delivered from offset {} of {}, which has {}"
-            anomalies.add("corrupt-payload", key, (fetch.index,), text, value, offset, key, log.slots[offset])
+            anomalies.add(
+                "corrupt-payload", key, (fetch.index,), text, value, offset, key, log.slots[offset],
+                offsets=(offset,),
+            )  # fmt: skip
 
 
 def _unfinished(history: KafkaHistory, fetches: list[WorkerEvent], finishing: Finishing, anomalies: Anomalies) -> None:
@@ -70,4 +75,7 @@ def _unfinished(history: KafkaHistory, fetches: list[WorkerEvent], finishing: Fi
             place = group, key, offset
             if value in log.acknowledged and place not in finishing and counts[place] + unknown[group, key] < limit:
                 text = "offset {} of {} was neither accepted nor rejected, and had only {} of {} deliveries"
-                anomalies.add(UNFINISHED, key, (log.writers[value].index,), text, offset, key, counts[place], limit)
+                anomalies.add(
+                    UNFINISHED, key, (log.writers[value].index,), text, offset, key, counts[place], limit,
+                    offsets=(offset,),
+                )  # fmt: skip

@@ -51,7 +51,8 @@ def _torn(history: KafkaHistory, anomalies: Anomalies, several: list[Transaction
                     missing = (value, key)
         if seen and missing is not None:
             anomalies.add(
-                TORN, missing[1], (transaction.index,), "{} of {} was not read, but another record of its transaction was", *missing
+                TORN, missing[1], (transaction.index,), "{} of {} was not read, but another record of its transaction was", *missing,
+                records=missing[:1],
             )  # fmt: skip
 
 

@@ -49,7 +49,7 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
                 )
                 anomalies.add(
                     ANOMALY, key, () if behind is None else (behind.index,), "{} of {} missing without an explanation",
-                    missing, f"{key} {'is' if width == 1 else 'are'}", times=width - able,
+                    missing, f"{key} {'is' if width == 1 else 'are'}", times=width - able, offsets=(first,),
                 )  # fmt: skip
 
 

@@ -19,4 +19,6 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
         unread = {value for value in log.acknowledged - log.polled if (key, value) not in delivered}
         sent = [(writer.index, value) for value, writer in log.writers.items() if value in unread] if unread else []
         for index, value in sorted(sent, key=lambda entry: entry[0]):
-            anomalies.add(ANOMALY, key, (index,), "{} was acknowledged in {} and never polled", value, key)
+            anomalies.add(
+                ANOMALY, key, (index,), "{} was acknowledged in {} and never polled", value, key, records=(value,)
+            )

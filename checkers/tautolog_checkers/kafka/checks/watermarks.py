@@ -32,7 +32,7 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
             if above:
                 anomalies.add(
                     BEYOND, key, (operation.index,), "offset {} of {} was polled, but the last stable offset was {}",
-                    above[0], key, mark,
+                    above[0], key, mark, offsets=above[:1],
                 )  # fmt: skip
         for key, mark in _marks(extra.get("high-watermark")):
             if operation.ret == NEVER:
@@ -42,7 +42,7 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
             if before >= 0 and steps[before][1] > mark:
                 anomalies.add(
                     BACK, key, (steps[before][2], operation.index), "the high watermark of {} went back from {} to {}",
-                    key, steps[before][1], mark,
+                    key, steps[before][1], mark, offsets=(mark, steps[before][1]),
                 )  # fmt: skip
             if not steps or mark > steps[-1][1]:
                 steps.append((operation.ret, mark, operation.index))

@@ -9,10 +9,8 @@ from tautolog.campaign.drawing.watching import Watch
 from tautolog.campaign.run import Result
 from tautolog_checkers import Outcome
 from tautolog_checkers.guarantees import broken_guarantee
-from tautolog_checkers.report.page import HEADLINES, embedded, filled, plain
+from tautolog_checkers.report.shell import drawn_page, plain
 from tautolog_spec.bugs import find_bug
-
-ASSETS = Path(__file__).parent
 
 
 def render_page(watch: Watch, result: Result, title: str) -> str:
@@ -23,17 +21,8 @@ def render_page(watch: Watch, result: Result, title: str) -> str:
 
 def render_scene(scene: Scene, title: str, outcome: Outcome, summary: str) -> str:
     """The page of a scene. `summary` is the HTML below the headline."""
-    parts = {
-        "style": (ASSETS / "page.css").read_text(encoding="utf-8"),
-        "script": (ASSETS / "page.js").read_text(encoding="utf-8"),
-        "title": plain(title),
-        "verdict": str(outcome),
-        "headline": HEADLINES[outcome],
-        "summary": summary,
-        "moments": _moments(scene),
-        "scene": embedded(as_json(scene)),
-    }
-    return filled((ASSETS / "page.html").read_text(encoding="utf-8"), parts)
+    parts = {"summary": summary, "moments": _moments(scene)}
+    return drawn_page(Path(__file__).parent, title, outcome, parts, as_json(scene))
 
 
 def _sentence(result: Result) -> str:

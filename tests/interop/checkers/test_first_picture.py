@@ -1,0 +1,154 @@
+"""What a browser draws on the page of a history: an axis of time, lanes with names, and the record that the headline names."""
+
+import itertools
+import json
+import re
+from pathlib import Path
+
+import attrs
+import pytest
+
+from support.browser import open_tab
+from tautolog_checkers import check_history
+from tautolog_checkers.history.events import Event, History
+from tautolog_checkers.history.jsonl import read_jsonl
+from tautolog_checkers.report.page import write_page
+
+ANOMALIES = (Path(__file__).parents[3] / "docs/reference/anomalies.md").read_text(encoding="utf-8")
+SECTIONS = dict(re.findall(r"^### `(.+?)`\n(.+?)(?=^##|\Z)", ANOMALIES, re.MULTILINE | re.DOTALL))
+
+WATCH_THE_PEN = """
+window.texts = {};
+const pen = CanvasRenderingContext2D.prototype, { clearRect, fillText } = pen;
+pen.clearRect = function (...all) { texts[this.canvas.id] = []; clearRect.apply(this, all); };
+pen.fillText = function (text, x, y) {
+  if (x >= 0 && x < this.canvas.clientWidth && y >= 0 && y < this.canvas.clientHeight) texts[this.canvas.id].push({ text, x, y });
+  fillText.call(this, text, x, y);
+};"""
+NEXT_FRAME = "new Promise((done) => requestAnimationFrame(() => setTimeout(() => done(texts))))"
+
+pytestmark = pytest.mark.xdist_group("first-picture")
+
+
+@pytest.fixture(scope="module")
+def tab(tmp_path_factory):
+    with open_tab(tmp_path_factory.mktemp("profile")) as opened:
+        opened.call("Page.enable")
+        opened.call("Page.addScriptToEvaluateOnNewDocument", source=WATCH_THE_PEN)
+        yield opened
+
+
+@pytest.fixture
+def draw(tab, tmp_path):
+    """Opens the page of a history. Returns canvas -> the texts that are visible on it, with their coordinates."""
+
+    def drawn(history, verdict=None):
+        write_page(tmp_path / "page.html", history, verdict or check_history(history), tmp_path.name)
+        tab.visit((tmp_path / "page.html").as_uri(), tmp_path.name)
+        texts = tab.run(NEXT_FRAME)
+        assert tab.errors == []
+        return texts
+
+    return drawn
+
+
+def demo(*, broken=False, numbered=False, timed=True):
+    """A run like the demo's. The kill is after half of the time but a tenth of the events, because the workers start late."""
+    events = []
+
+    def add(seconds, process, kind, f, value, **fields):
+        events.append((seconds, process, kind, f, value, fields))
+
+    def send(seconds, slot, records):
+        process, fields = 10 + slot if numbered else f"demo-producer/{slot}", {"producer-id": "demo-producer"}
+        add(seconds, process, "invoke", "send", [["send", key, value] for key, _, value in records], **fields)
+        add(seconds + 0.3, process, "ok", "send", [["send", key, [at, value]] for key, at, value in records])
+
+    log = {f"orders-{part}": [[offset, 3 * offset + part] for offset in range(100)] for part in range(3)}
+    for step in range(20):
+        send(step / 4, step % 2, [(key, *pair) for key in log for pair in log[key][5 * step : 5 * step + 5]])
+    add(5, "nemesis", "info", "kill", "broker-2")
+    add(7, "nemesis", "info", "restart", "broker-2")
+    if broken:
+        send(7.5, 0, [("orders-2", 73, 9000)])
+        log["orders-2"][73] = [73, 9000]
+    for (number, key), offset, kind in itertools.product(enumerate(log), range(100), ("invoke", "ok")):
+        add(8 + offset / 100, f"host-{4711 + number}/0", kind, "process", [key, offset], group="shop")
+    reader = 9 if numbered else "last-read"
+    add(9.5, reader, "invoke", "poll", [["poll"]])
+    add(10, reader, "ok", "poll", [["poll", log]])
+    add(10, "cluster", "info", "final-read", {"process": reader})
+    return History(
+        [
+            Event(index, process, kind, f, value, int((86_400 + seconds) * 1e9) if timed else None, fields)
+            for index, (seconds, process, kind, f, value, fields) in enumerate(sorted(events, key=lambda one: one[0]))
+        ]
+    )
+
+
+def places(texts):
+    return {one["text"]: (one["x"], one["y"]) for one in texts}
+
+
+def test_axis_is_the_time(draw):
+    rows = places(draw(demo())["rows"])
+    assert {"time", "0 s", "4 s", "6 s"} <= set(rows)
+    assert rows["kill broker-2"][0] == pytest.approx((rows["4 s"][0] + rows["6 s"][0]) / 2, abs=5)
+
+
+def test_axis_counts_events_without_times_and_on_request(draw, tab):
+    assert {"event", "0", "100"} <= set(places(draw(demo(timed=False))["rows"]))
+    draw(demo())
+    tab.run("axis.value = 'order'; axis.dispatchEvent(new Event('change'))")
+    assert {"event", "0", "100"} <= set(places(tab.run(NEXT_FRAME)["rows"]))
+
+
+@pytest.mark.parametrize("numbered", [False, True], ids=["named processes", "numbered processes"])
+def test_lanes_have_names(draw, numbered):
+    names = [one["text"] for one in draw(demo(numbered=numbered))["rows"] if one["x"] < 20]
+    assert names == ["faults", "producer", "worker 1", "worker 2", "worker 3", "last read", "time"]
+
+
+def test_page_opens_on_the_record_of_the_headline(draw, tab):
+    grid = places(draw(demo(broken=True))["grid"])
+    assert "offset 73 of orders-2 holds 221 and 9000" in tab.run("document.querySelector('.what').innerText")
+    assert tab.run("gridtitle.innerText") == "The records of partition orders-2 around offset 73"
+    assert {"offset 72", "offset 73", "offset 74"} <= set(grid)
+    assert {int(grid[text][1]) for text in ("sent record 221", "sent record 9000", "1", "2")} == {
+        int(grid["offset 73"][1])
+    }
+    assert tab.run("grid.getBoundingClientRect().bottom < innerHeight"), "the record is on the first screen"
+
+
+SUBJECT = re.compile(r"(?:offsets? \[?(?P<offset>\d+))|(?:^|(?:polled|sent) )(?P<value>[a-z]|\d+) (?:was|of|to)\b")
+"""The first record in the sentence of an anomaly."""
+WITHOUT_RECORD = re.compile(
+    r"G[0-2-].*|zombie-.*|nonlinearizable|two-owners|fractured-read|effect-applied-twice|duplicates-beyond-window"
+    r"|high-watermark-regression|committed-offset-regression|broker-failed|unconverged"
+)
+ONE_SIDED = {"unseen", "unprocessed", "unfinished", "phantom-read", "precommitted-read", "beyond-delivery-limit"}
+ONE_SIDED |= {"int-send-skip", "int-nonmonotonic-send"}
+"""The example of these classes has no second operation that is about the record."""
+
+
+@pytest.mark.parametrize("name", [name for name in SECTIONS if not WITHOUT_RECORD.fullmatch(name)])
+def test_each_anomaly_opens_on_its_record(name, draw, tab, tmp_path):
+    section = SECTIONS[name]
+    lines = re.search(r"```json\n(.+?)```", section, re.DOTALL)[1]
+    (tmp_path / "example.jsonl").write_text(lines, encoding="utf-8")
+    history, rules = read_jsonl(tmp_path / "example.jsonl"), re.search(r"`--rules (\S+)`", section)
+    verdict = check_history(history, rules and rules[1])
+    anomaly = verdict.examples[name][0]
+    subject = SUBJECT.search(anomaly.text)
+    if subject["offset"] is None:
+        value = subject["value"] if subject["value"].isdecimal() else json.dumps(subject["value"])
+        offsets = re.findall(rf"\[(\d+), ?{value}[],]", lines)
+    else:
+        offsets = [subject["offset"]]
+    draw(history, attrs.evolve(verdict, cause=anomaly, witness=anomaly.operations))
+    key, offset = re.fullmatch(r".* partition (.+) around offset (\d+)", tab.run("gridtitle.innerText")).groups()
+    assert (key, offset in offsets) == (str(anomaly.key), True), anomaly.text
+    texts = tab.run(NEXT_FRAME)
+    assert f"offset {offset}" in places(texts["grid"])
+    numbers = {one["text"] for one in texts["rows"] if one["y"] < max(y for _, y in places(texts["rows"]).values())}
+    assert numbers >= ({"1"} if name in ONE_SIDED else {"1", "2"})
