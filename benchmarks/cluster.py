@@ -10,7 +10,6 @@ from __future__ import annotations
 import argparse
 import itertools
 import os
-import select
 import shutil
 import signal
 import statistics
@@ -25,9 +24,9 @@ from pathlib import Path
 from typing import Any, NamedTuple, Protocol, Self
 
 from benchmarks import coordinators, librdkafka, raw
-from tautolog.demo.broker import Brokers
 from tautolog.experiments.systems import kafka
-from tautolog.experiments.systems.system import resident_mb
+from tautolog.local.process import resident_mb
+from tautolog.local.served import QUICK_GROUPS, Served
 
 NUMBERS = (1, 2, 3)
 SETTLED_S = 5.0
@@ -72,8 +71,14 @@ class Ours:
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
-        self._brokers = Brokers(folder, 3, min_insync_replicas=2, **SMALL_TOPICS)
-        self.pid = self._brokers.pid
+        self._brokers = Served(
+            folder,
+            {"min.insync.replicas": 2, **QUICK_GROUPS, **SMALL_TOPICS},
+            brokers=3,
+            arguments=("--log-level", "warning"),
+        )
+        self.pid = self._brokers.pid_of
+        self.stop = self._brokers.end
         self.restart = self._brokers.restart
         self.close = self._brokers.stop
 
@@ -83,16 +88,8 @@ class Ours:
 
     def start(self) -> float:
         began = time.monotonic()
-        self._brokers.start("--log-level", "warning")
+        self._brokers.start()
         return time.monotonic() - began
-
-    def stop(self, number: int) -> None:
-        process = os.pidfd_open(self.pid(number))
-        try:
-            signal.pidfd_send_signal(process, signal.SIGTERM)
-            select.select([process], [], [])  # until it has ended
-        finally:
-            os.close(process)
 
 
 class Kafka:

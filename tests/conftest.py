@@ -7,8 +7,8 @@ import os
 import pytest
 from hypothesis import HealthCheck, settings
 
-from support.served import Served
 from tautolog.core.runtime import Runtime
+from tautolog.local.served import Served
 
 collect_ignore_glob = ["support/*", "conformance/conversations/*", "conformance/[!t]*.py", "conformance/talk.py"]
 

@@ -5,17 +5,15 @@ The first character of a connection's name is the number of its broker: `talk.as
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any, Protocol
 
 from conformance.talk import Connection, Talk
 from support.served import wait_for
 from tautolog.core.messages import create_topics, metadata
 from tautolog.core.messages.describe_cluster import DescribeClusterRequest
-from tautolog.demo.broker import Brokers
 from tautolog.experiments.systems.kafka import ApacheKafka
+from tautolog.local.served import Served
 
 NUMBERS = (1, 2, 3)
 
@@ -53,16 +51,14 @@ class Kafka:
 class Ours:
     """A cluster of Tautolog."""
 
-    def __init__(self, brokers: Brokers) -> None:
+    def __init__(self, brokers: Served) -> None:
         self.brokers = brokers
         pairs = [address.split(":") for address in brokers.bootstrap.split(",")]
         self.addresses = [(host, int(port)) for host, port in pairs]
 
     def stop(self, number: int) -> None:
         """Send SIGTERM and wait for the end."""
-        process = Path("/proc") / (self.brokers.data / str(number) / "pid").read_text("ascii").strip() / "cmdline"
-        self.brokers.send(signal.SIGTERM, number)
-        wait_for(lambda: not process.exists() or not process.read_bytes())  # a zombie has no command line
+        self.brokers.end(number)
 
     def start(self, number: int) -> None:
         """Start it with its own configuration."""

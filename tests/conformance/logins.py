@@ -16,7 +16,7 @@ from tautolog.core.messages.api_versions import ApiVersionsRequest
 from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.core.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
 from tautolog.experiments.systems.kafka import ApacheKafka
-from tautolog.experiments.systems.system import free_port
+from tautolog.local.ports import free_port
 
 PLAIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_ann="a" user_bob="b";'
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required;"

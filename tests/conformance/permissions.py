@@ -28,7 +28,7 @@ from tautolog.core.messages.sasl_handshake import SaslHandshakeRequest
 from tautolog.core.metadata.acls import ANY, MATCH, Filter, PatternType
 from tautolog.core.node import Disconnect
 from tautolog.experiments.systems.kafka import ApacheKafka
-from tautolog.experiments.systems.system import free_port
+from tautolog.local.ports import free_port
 from tautolog.wire import schema
 
 SETTINGS = (

@@ -13,11 +13,11 @@ from __future__ import annotations
 import json
 import os
 import re
-import select
 import signal
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from heapq import merge
@@ -245,7 +245,7 @@ def play(nodes: list[ApacheKafka]) -> None:
     write(talk, 1, THREE, TWO)
     for node in nodes[1:]:
         os.kill(node.process.pid, signal.SIGSTOP)
-    select.select([], [], [], 1)  # until the leader has answered the last fetches, after 0.5 s
+    time.sleep(1)  # until the leader has answered the last fetches, after 0.5 s
     write(talk, 1, THREE, TWO, acks=1)  # no follower gets these records
     nodes[0].kill()
     for node in nodes[1:]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import select
 import socket
 import struct
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -166,7 +167,7 @@ class Talk:
 
     def pause(self, seconds: float) -> None:
         """Let time pass."""
-        select.select([], [], [], seconds)
+        time.sleep(seconds)
 
     # --- names
 

@@ -10,16 +10,14 @@ import pytest
 from conformance import runner
 from conformance.cluster import Ours
 from conformance.talk import CLUSTER_CONVERSATIONS
-from tautolog.demo.broker import Brokers
+from tautolog.local.served import QUICK_GROUPS, Served
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    configs = {name.replace(".", "_"): value for name, value in (runner.SETTINGS | runner.CLUSTER_SETTINGS).items()}
-    brokers = Brokers(tmp_path_factory.mktemp("brokers"), 3, **configs)
-    brokers.start()
-    yield Ours(brokers)
-    brokers.stop()
+    settings = QUICK_GROUPS | runner.SETTINGS | runner.CLUSTER_SETTINGS
+    with Served(tmp_path_factory.mktemp("brokers"), settings, brokers=3) as brokers:
+        yield Ours(brokers)
 
 
 @pytest.mark.xdist_group("conformance")

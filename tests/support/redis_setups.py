@@ -7,8 +7,9 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from support.redis_server import MISSING, RedisServer, find, free_port
+from support.redis_server import MISSING, RedisServer, find
 from support.served import wait_for
+from tautolog.local.ports import free_port
 
 SLOTS = 16384
 

@@ -13,7 +13,8 @@ import trustme
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from support.logins import LoginClient, ports_in
-from support.served import Served, wait_for
+from support.served import wait_for
+from tautolog.local.served import Served
 from tautolog.net.security.tls import client_context
 
 PASSWORD = "the-password-of-admin"

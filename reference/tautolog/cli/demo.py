@@ -68,7 +68,7 @@ def _command(out: Path, brokers: int | None, defect: str | None) -> str:
 
 
 def _run(out: Path, brokers: int, defect: str | None, console: Console) -> Measurements:
-    from tautolog.demo.broker import BrokerStartError
+    from tautolog.local.process import StartError
 
     try:
         from tautolog.demo.run import ForeignFolderError, run
@@ -89,7 +89,7 @@ def _run(out: Path, brokers: int, defect: str | None, console: Console) -> Measu
         with Progress(BarColumn(), TextColumn("{task.description}"), console=console, transient=True) as bar:
             task = bar.add_task("", total=1.0)
             return run(out, lambda line, done: bar.update(task, description=line, completed=done), defect, brokers)
-    except BrokerStartError as error:
+    except StartError as error:
         printing.problem(str(error))
         raise click.exceptions.Exit(BUG) from None
     except ForeignFolderError as error:

@@ -107,7 +107,7 @@ def _measure(found: Experiment, seed: int, combinations: Sequence[Settings]) -> 
     """Run the experiment, with a progress bar on a terminal."""
     from rich.progress import track
 
-    from tautolog.demo.broker import BrokerStartError
+    from tautolog.local.process import StartError
 
     console = printing.console(stderr=True)
     rows = found.run(seed, combinations)
@@ -115,7 +115,7 @@ def _measure(found: Experiment, seed: int, combinations: Sequence[Settings]) -> 
         return list(
             track(rows, "", len(combinations), console=console, transient=True, disable=not console.is_terminal)
         )
-    except (BrokerStartError, TimeoutError) as error:
+    except (StartError, TimeoutError) as error:
         printing.problem(str(error))
         raise click.exceptions.Exit(BUG) from None
 

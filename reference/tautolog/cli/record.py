@@ -127,15 +127,16 @@ def _faults(text: str) -> list[str]:
 def _run_with_chaos(faults: list[str], workload: Workload, recorder: HistoryFile) -> dict[str, int]:
     """Run the workload on new brokers. Their log is saved beside the history."""
     from tautolog.local.chaos import Chaos
-    from tautolog.testing.brokers import Kafka
+    from tautolog.local.supervised import Supervised
 
-    with tempfile.TemporaryDirectory(prefix="tautolog-") as folder, Kafka(BROKERS, folder=Path(folder)) as kafka:
-        chaos, log = Chaos(kafka, faults, recorder), Path(folder) / "broker.log"
+    with tempfile.TemporaryDirectory(prefix="tautolog-") as folder, Supervised(Path(folder)) as brokers:
+        bootstrap = brokers.ask("start", BROKERS, {})
+        chaos = Chaos(brokers, BROKERS, faults, recorder)
         try:
-            return _run(Cluster(kafka.bootstrap, {}), workload, recorder, chaos) | dict(chaos.counts)
+            return _run(Cluster(bootstrap, {}), workload, recorder, chaos) | dict(chaos.counts)
         finally:
-            chaos.record_failures(log.read_text(encoding="utf-8"))
-            shutil.copyfile(log, recorder.path.with_suffix(".log"))
+            chaos.record_failures(brokers.log.read_text(encoding="utf-8"))
+            shutil.copyfile(brokers.log, recorder.path.with_suffix(".log"))
 
 
 def _run(cluster: Cluster, workload: Workload, recorder: HistoryFile, chaos: Chaos | None = None) -> dict[str, int]:

@@ -6,7 +6,7 @@ The result is a history and a few measurements. The checkers decide the verdict.
 from __future__ import annotations
 
 import shutil
-import threading
+import sys
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
@@ -15,9 +15,8 @@ from pathlib import Path
 import attrs
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import KafkaAdminClient
-from kafka.errors import KafkaTimeoutError
+from kafka.errors import KafkaError, KafkaTimeoutError
 
-from tautolog.demo.broker import Brokers
 from tautolog.demo.orders import worker
 from tautolog.demo.workers import Workers
 from tautolog.history.file import HistoryFile
@@ -28,6 +27,8 @@ from tautolog.local.load.clients import (
     read_everything,
     silence_client_log,
 )
+from tautolog.local.process import until
+from tautolog.local.served import QUICK_GROUPS, TAUTOLOG, Served
 
 PARTITIONS, WORKERS, ORDERS, RATE = 6, 3, 6000, 1200
 GROUP_SECONDS, READ_SECONDS = 300.0, 300.0
@@ -40,7 +41,7 @@ HISTORY = "history.jsonl"
 
 Progress = Callable[[str, float], None]
 """Called with one line of text and the part of the run that is done, from 0 to 1."""
-Fault = Callable[[Brokers, HistoryFile], float]
+Fault = Callable[[Served, HistoryFile], float]
 """A fault in the middle of the run. It returns the seconds that the restart of a broker took."""
 
 
@@ -84,12 +85,11 @@ def run(folder: Path, progress: Progress, defect: str | None = None, count: int 
         target = folder / name
         shutil.rmtree(target) if target.is_dir() else target.unlink(missing_ok=True)
     folder.mkdir(parents=True, exist_ok=True)
-    return run_with(Brokers(folder, count, defect), kill_the_leader, progress)
+    program = TAUTOLOG if defect is None else (sys.executable, "-m", "tautolog.demo.defects", defect)
+    return run_with(Served(folder, QUICK_GROUPS, brokers=count, program=program), kill_the_leader, progress)
 
 
-def run_with(
-    brokers: Brokers, fault: Fault, progress: Progress, orders: int = ORDERS, rate: int = RATE
-) -> Measurements:
+def run_with(brokers: Served, fault: Fault, progress: Progress, orders: int = ORDERS, rate: int = RATE) -> Measurements:
     """Send `orders`, `rate` a second, through these brokers, and cause the fault half-way."""
     workers = Workers(brokers.folder, brokers.folder / HISTORY, WORKERS)
     with HistoryFile(brokers.folder / HISTORY) as recorder:
@@ -100,19 +100,21 @@ def run_with(
             brokers.stop()
 
 
-def kill_the_leader(brokers: Brokers, recorder: HistoryFile) -> float:
+def kill_the_leader(brokers: Served, recorder: HistoryFile) -> float:
     """Kill the broker that leads the first partition with kill -9, and start it again."""
     victim = leader(brokers.bootstrap)
     recorder.event("nemesis", "info", "kill", f"broker-{victim}")
     brokers.kill(victim)
-    threading.Event().wait(0.3 if brokers.count == 1 else 2.0)  # the other brokers of a cluster continue alone
-    restart_seconds = brokers.restart(victim)
+    time.sleep(0.3 if brokers.count == 1 else 2.0)  # the other brokers of a cluster continue alone
+    began = time.monotonic()
+    brokers.restart(victim)
+    restart_seconds = time.monotonic() - began
     recorder.event("nemesis", "info", "restart", f"broker-{victim}")
     return restart_seconds
 
 
 def _run(
-    brokers: Brokers,
+    brokers: Served,
     workers: Workers,
     recorder: HistoryFile,
     fault: Fault,
@@ -123,17 +125,16 @@ def _run(
     progress("starting the broker" if brokers.count == 1 else f"starting {brokers.count} brokers", 0.0)
     recorder.event("cluster", "info", "rules", RULES)
     brokers.start()
-    admin = KafkaAdminClient(bootstrap_servers=brokers.bootstrap, **PATIENT)
-    admin.create_topics({TOPIC: {"num_partitions": PARTITIONS, "replication_factor": -1}})
-    admin.close()
-    workers.start(brokers.bootstrap)
+    with closing(KafkaAdminClient(bootstrap_servers=brokers.bootstrap, **PATIENT)) as admin:
+        admin.create_topics({TOPIC: {"num_partitions": PARTITIONS, "replication_factor": -1}})
+        workers.start(brokers.bootstrap)
+        until(lambda: not workers.running or _all_have_joined(admin), GROUP_SECONDS)  # or no worker may see the fault
     client = KafkaProducer(bootstrap_servers=brokers.bootstrap, client_id=PRODUCER, **PRODUCING)
     producer = OrderProducer(client, recorder, TOPIC_PARTITIONS, range(orders), rate)
     producer.thread.start()
-    pause = threading.Event()
     while producer.sent < orders // 2 and not producer.finished.is_set():
         progress(f"{producer.acknowledged} orders acknowledged", producer.sent / orders * 0.8)
-        pause.wait(0.05)
+        time.sleep(0.05)
     progress("kill -9", 0.4)
     restart_seconds = fault(brokers, recorder)
     while not producer.finished.wait(0.05):
@@ -161,6 +162,14 @@ def _run(
     )
 
 
+def _all_have_joined(admin: KafkaAdminClient) -> bool:
+    try:
+        group = admin.describe_groups([worker.group])[worker.group]
+    except KafkaError:  # the coordinator does not work yet
+        return False
+    return group["group_state"] == "Stable" and len(group["members"]) == WORKERS
+
+
 def leader(bootstrap: str) -> int:
     """Return the broker that leads partition 0."""
     admin = KafkaAdminClient(bootstrap_servers=bootstrap, **PATIENT)
@@ -174,12 +183,12 @@ def leader(bootstrap: str) -> int:
 def wait_for_group(bootstrap: str, workers: Workers, seconds: float) -> None:
     """Wait until the group has committed the end of every partition, the workers have ended, or time is up."""
     consumer = KafkaConsumer(bootstrap_servers=bootstrap, client_id="demo-lag", group_id=worker.group, **PATIENT)
-    pause, deadline = threading.Event(), time.monotonic() + seconds
+    deadline = time.monotonic() + seconds
     try:
         ends = consumer.end_offsets(TOPIC_PARTITIONS)
         while time.monotonic() < deadline and workers.running:
             if all((consumer.committed(partition) or 0) >= ends[partition] for partition in TOPIC_PARTITIONS):
                 return
-            pause.wait(0.1)
+            time.sleep(0.1)
     finally:
         consumer.close(autocommit=False)

@@ -18,11 +18,11 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import KafkaAdminClient
 from kafka.errors import KafkaError
 
-from tautolog.demo.broker import Brokers
 from tautolog.experiments import broker_crash
 from tautolog.experiments.broker_crash import ACKS, FAILURE, KILLED, LEADER, MIN_INSYNC, REPLICAS, UNCLEAN
 from tautolog.experiments.experiment import Row, Settings, spelled
 from tautolog.local.load.clients import PATIENT, silence_client_log
+from tautolog.local.served import QUICK_GROUPS, Served
 
 VICTIM: Final = 2
 """The broker that leads all partitions and is killed."""
@@ -69,16 +69,14 @@ class Sender:
 def measure(combinations: Sequence[Settings]) -> list[Row]:
     """Kill the leader, which leads one topic for each combination. At the end, all processes are stopped."""
     silence_client_log()
-    with tempfile.TemporaryDirectory(prefix="tautolog-experiment-") as folder:
-        brokers = Brokers(Path(folder), 3)
-        try:
-            brokers.start()
-            return _run(brokers, combinations)
-        finally:
-            brokers.stop()
+    with (
+        tempfile.TemporaryDirectory(prefix="tautolog-experiment-") as folder,
+        Served(Path(folder), QUICK_GROUPS, brokers=3) as brokers,
+    ):
+        return _run(brokers, combinations)
 
 
-def _run(brokers: Brokers, combinations: Sequence[Settings]) -> list[Row]:
+def _run(brokers: Served, combinations: Sequence[Settings]) -> list[Row]:
     topics = [f"orders-{number}" for number in range(len(combinations))]
     _create(brokers.bootstrap, topics, combinations)
     producers = {

@@ -22,7 +22,6 @@ import attrs
 from kafka import KafkaProducer
 from kafka.admin import KafkaAdminClient
 
-from tautolog.demo.broker import Brokers
 from tautolog.experiments import burst
 from tautolog.experiments.burst import (
     FACTOR,
@@ -39,6 +38,7 @@ from tautolog.experiments.burst import (
 from tautolog.experiments.burst_worker import worker
 from tautolog.experiments.experiment import Row, Settings
 from tautolog.local.load.clients import PATIENT, silence_client_log
+from tautolog.local.served import QUICK_GROUPS, Served
 
 BEGIN_S, BURST_S, LONGEST_S = 2, 10, 45
 """Seconds of normal load, seconds of the burst, and how long a group may take to catch up."""
@@ -124,19 +124,7 @@ class Trial:
 
 
 @contextlib.contextmanager
-def served(folder: Path) -> Iterator[Brokers]:
-    """Run a broker in this block."""
-    folder.mkdir()
-    brokers = Brokers(folder)
-    try:
-        brokers.start()
-        yield brokers
-    finally:
-        brokers.stop()
-
-
-@contextlib.contextmanager
-def processed(brokers: Brokers, settings: Settings) -> Iterator[Trial]:
+def processed(brokers: Served, settings: Settings) -> Iterator[Trial]:
     """Run the workers of a broker in this block."""
     folder = brokers.folder
     scale = f"{LEAST}..{MOST}" if settings[WORKERS] == SCALED else str(LEAST)
@@ -159,7 +147,9 @@ def measure(combinations: Sequence[Settings]) -> list[Row]:
     silence_client_log()
     with tempfile.TemporaryDirectory(prefix="tautolog-experiment-") as folder, contextlib.ExitStack() as stack:
         # all brokers first: the workers need the processors for a while when they start
-        places = [stack.enter_context(served(Path(folder, str(number)))) for number in range(len(combinations))]
+        places = [
+            stack.enter_context(Served(Path(folder, str(number)), QUICK_GROUPS)) for number in range(len(combinations))
+        ]
         trials = [
             stack.enter_context(processed(brokers, settings))
             for brokers, settings in zip(places, combinations, strict=True)

@@ -20,7 +20,6 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListen
 from kafka import TopicPartition
 from kafka.admin import KafkaAdminClient
 
-from tautolog.demo.broker import Brokers
 from tautolog.experiments import cut_off_consumer
 from tautolog.experiments.cut_off_consumer import (
     ACT_AFTER_S,
@@ -42,6 +41,7 @@ from tautolog.experiments.cut_off_consumer import (
 from tautolog.experiments.experiment import Row, Settings
 from tautolog.local.load.clients import PATIENT, silence_client_log
 from tautolog.local.proxy import Proxy
+from tautolog.local.served import QUICK_GROUPS, Served
 from tautolog.worker.watchdog import Watchdog
 
 LEADING, COORDINATING, THIRD = 1, 2, 3
@@ -141,15 +141,16 @@ def measure(combinations: Sequence[Settings]) -> list[Row]:
     """Cut one consumer off for each combination. At the end, all processes are stopped."""
     silence_client_log()
     with tempfile.TemporaryDirectory(prefix="tautolog-experiment-") as folder:
-        brokers = Brokers(Path(folder), len(RACKS), offsets_topic_num_partitions=1)
-        with Proxy(len(RACKS), brokers.address) as proxy:
-            try:
-                selector = "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector"
-                advertised, racks = ",".join(proxy.addresses), ",".join(RACKS.values())
-                brokers.start("--advertise", advertised, "--racks", racks, "--set", selector)
+        settings = {
+            "offsets.topic.num.partitions": 1,
+            "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector",
+            **QUICK_GROUPS,
+        }
+        brokers = Served(Path(folder), settings, brokers=len(RACKS))
+        with Proxy(len(RACKS), brokers.address_of) as proxy:
+            brokers.arguments = "--advertise", ",".join(proxy.addresses), "--racks", ",".join(RACKS.values())
+            with brokers:
                 return asyncio.run(_run(brokers.bootstrap, proxy, combinations))
-            finally:
-                brokers.stop()
 
 
 async def _run(bootstrap: str, proxy: Proxy, combinations: Sequence[Settings]) -> list[Row]:

@@ -6,8 +6,6 @@ brokers cleanly. When this process is killed, the brokers continue.
 
 `listeners` and `advertised.listeners` describe broker 1, and each further broker uses the next ports. If clients must log in, the
 brokers log in to each other, too.
-
-The brokers are forks of this process, so they need not import Python's modules again. This halves the time of the start.
 """
 
 from __future__ import annotations
@@ -15,20 +13,18 @@ from __future__ import annotations
 import contextlib
 import json
 import logging
-import os
 import secrets
 import selectors
 import signal
 import sys
 from collections.abc import Callable
-from multiprocessing import get_context
-from multiprocessing.process import BaseProcess
 from pathlib import Path
-from typing import NamedTuple, TextIO
+from typing import NamedTuple
 
 from tautolog.core.configs.broker import REPLICATION_FACTORS
 from tautolog.core.node import CONTROLLERS, Address
 from tautolog.core.services import CLIENTS
+from tautolog.local.process import Fork, ready_on
 from tautolog.net.addresses import join, read_listeners, write_listeners
 from tautolog.net.directory import CONFIG, MARKER, Refused, check, fresh_id
 from tautolog.net.run import check_security, listen
@@ -36,7 +32,6 @@ from tautolog.net.run import check_security, listen
 NODE_PORTS = 100
 """Broker N listens for other nodes on this port: the first port for clients + `NODE_PORTS` + N."""
 LAST_PORT = 65_535
-READY = "tautolog: ready on "
 ONE_BROKER = frozenset(
     {
         "broker.rack",
@@ -80,19 +75,31 @@ def serve_all(plan: Plan, command: Callable[[], None], ready: Callable[[str], No
     cannot start at all.
     """
     configs = configure(plan)
+    processes: dict[int, Fork] = {}
+    try:
+        for number, path in configs.items():
+            processes[number] = _start(plan, path, command)
+        return _watch(plan, processes, ready)
+    finally:
+        for process in processes.values():  # they still run only after an error of this process
+            process.ask_to_end()
+        for process in processes.values():
+            process.wait(STOP_S)
+
+
+def _watch(plan: Plan, processes: dict[int, Fork], ready: Callable[[str], None]) -> int:
+    """Read the output of the brokers until all have ended. Return the worst exit code."""
     stopping = False
 
     def stop(*_: object) -> None:
         nonlocal stopping
         stopping = True
         for process in processes.values():
-            process.terminate()
+            process.ask_to_end()
 
-    processes: dict[int, BaseProcess] = {}
     outputs = selectors.DefaultSelector()
-    for number, path in configs.items():
-        processes[number], output = _start(plan, path, command)
-        outputs.register(output, selectors.EVENT_READ, number)
+    for number, process in processes.items():
+        outputs.register(process.output, selectors.EVENT_READ, number)
     signal.signal(signal.SIGTERM, stop)
     signal.signal(signal.SIGINT, stop)
     addresses: dict[int, str] = {}
@@ -101,51 +108,29 @@ def serve_all(plan: Plan, command: Callable[[], None], ready: Callable[[str], No
         while outputs.get_map():
             for key, _ in outputs.select():
                 number = int(key.data)
-                line = key.fileobj.readline()  # type: ignore[union-attr]  # the text of a pipe
-                if line.startswith(READY):
-                    addresses[number] = line.removeprefix(READY).split(" ")[0]
-                    if len(addresses) == len(configs):
+                line = processes[number].output.readline()
+                if address := ready_on(line):
+                    addresses[number] = address
+                    if len(addresses) == len(processes):
                         ready(",".join(addresses[number] for number in sorted(addresses)))
                 elif not line:
                     outputs.unregister(key.fileobj)
-                    code = _wait(processes[number])
+                    code = processes[number].wait(STOP_S)
+                    code = 128 - code if code < 0 else code  # after a signal, as in a shell
                     worst = max(worst, code)
                     if not stopping:
                         _tell(plan, number, code)
-                    elif 2 * len(outputs.get_map()) <= len(configs):
+                    elif 2 * len(outputs.get_map()) <= len(processes):
                         stop()  # the second signal: there is no majority, so no broker can take over from another
-    return 0 if stopping and worst == 0 else worst
+    return worst
 
 
-def _start(plan: Plan, path: Path, command: Callable[[], None]) -> tuple[BaseProcess, TextIO]:
-    """Start a broker. Return its process, and its output."""
-    arguments = ["tautolog", "serve", "--config", str(path), "--log-level", plan.log_level]
-    reading, writing = os.pipe()
-
+def _start(plan: Plan, path: Path, command: Callable[[], None]) -> Fork:
     def broker() -> None:
-        os.setsid()  # Ctrl-C reaches only this process, which then stops the brokers
-        output = sys.stdout.fileno()
-        os.dup2(writing, output)
-        os.close(writing)
-        os.close(reading)
-        sys.stdout = os.fdopen(output, "w", encoding="utf-8", closefd=False)  # the old one may expect a file
-        sys.argv = arguments
+        sys.argv = ["tautolog", "serve", "--config", str(path), "--log-level", plan.log_level]
         command()
 
-    process = get_context("fork").Process(target=broker, daemon=True)
-    process.start()
-    os.close(writing)
-    return process, os.fdopen(reading, encoding="utf-8")
-
-
-def _wait(process: BaseProcess) -> int:
-    """Wait for the end of a process, and return its exit code. After a signal it is 128 + the signal, as in a shell."""
-    process.join(STOP_S)
-    if process.exitcode is None:
-        process.kill()
-        process.join()
-    code = process.exitcode or 0
-    return 128 - code if code < 0 else code
+    return Fork(broker, orphan_signal=None)
 
 
 def _tell(plan: Plan, number: int, code: int) -> None:

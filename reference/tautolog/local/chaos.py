@@ -16,12 +16,12 @@ from itertools import cycle
 from typing import Final
 
 from tautolog.history.file import HistoryFile
-from tautolog.testing.brokers import Brokers, Kafka
+from tautolog.local.supervised import Supervised
 
 FAULTS: Final = {
-    "kill": (Brokers.kill, Brokers.restart, 1.0),
-    "pause": (Brokers.pause, Brokers.resume, 6.0),
-    "cut": (Brokers.cut_off, Brokers.resume, 9.0),
+    "kill": ("kill", "restart", 1.0),
+    "pause": ("pause", "resume", 6.0),
+    "cut": ("cut_off", "resume", 9.0),
 }
 """Name -> how the fault begins, how it ends, and its longest time in seconds.
 
@@ -35,9 +35,10 @@ _FAILED: Final = re.compile(r"^broker (\d+): .*(the broker (?:stops|cannot run).
 class Chaos:
     """Causes the `faults` in turn. `counts` has the number of brokers that each of them has affected."""
 
-    def __init__(self, kafka: Kafka, faults: Sequence[str], recorder: HistoryFile) -> None:
+    def __init__(self, cluster: Supervised, brokers: int, faults: Sequence[str], recorder: HistoryFile) -> None:
         self.counts = Counter(dict.fromkeys(faults, 0))
-        self._kafka = kafka
+        self._cluster = cluster
+        self._numbers = range(1, brokers + 1)
         self._faults = cycle(faults)
         self._recorder = recorder
         self._random = random.SystemRandom()
@@ -56,16 +57,16 @@ class Chaos:
 
     def _cause(self, fault: str, left_seconds: float, stopping: threading.Event) -> None:
         begin, end, longest_seconds = FAULTS[fault]
-        numbers = self._kafka.numbers
+        numbers = self._numbers
         size = self._random.randint(1, len(numbers)) if self._random.random() < SEVERAL else 1
-        chosen = Brokers(self._kafka, sorted(self._random.sample(numbers, size)))
-        names = [f"broker-{number}" for number in chosen.numbers]
+        chosen = sorted(self._random.sample(numbers, size))
+        names = [f"broker-{number}" for number in chosen]
         self._recorder.event("nemesis", "info", fault, names)
-        begin(chosen)
+        self._cluster.cause(begin, chosen)
         self.counts[fault] += size
         stopping.wait(min(self._random.uniform(0, longest_seconds), left_seconds))
-        end(chosen)
-        self._recorder.event("nemesis", "info", end.__name__, names)
+        self._cluster.cause(end, chosen)
+        self._recorder.event("nemesis", "info", end, names)
 
     def record_failures(self, log: str) -> None:
         """Record each broker that stopped by itself, according to the `log` of the brokers. A restart would hide this."""

@@ -27,7 +27,8 @@ from tautolog.core.node import Call, Failure, Outcome
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import batch_records
 from tautolog.local.broker_process import BrokerError, BrokerProcess
-from tautolog.local.proxy import Proxy, reserve
+from tautolog.local.ports import reserve
+from tautolog.local.proxy import Proxy
 from tautolog.net.calls import Calls
 from tautolog.net.directory import fresh_id
 from tautolog.net.node import Fsync
@@ -266,7 +267,7 @@ class Cluster:
         return topics
 
     def _answering(self) -> list[int]:
-        return [number for number, broker in self.brokers.items() if broker.pid and not broker.paused]
+        return [number for number, broker in self.brokers.items() if broker.process and not broker.paused]
 
     async def _ask(self, api: tuple[int, tuple[int, int]], body: Message, asked: int | None = None) -> Any:
         """Send a request to one broker, past the proxy. Return the answer."""

@@ -13,14 +13,15 @@ import asyncio
 import contextlib
 import socket
 import struct
-import sys
 import threading
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from typing import Self
 
-Address = tuple[str, int]
+from tautolog.core.node import Address
+from tautolog.local.ports import reserve
+
 HEADER = struct.Struct(">iHHih")
 """The begin of a request: its size, API key, version, correlation id, and the length of the client id."""
 CHUNK = 1 << 20
@@ -145,21 +146,6 @@ async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, li
             await writer.drain()
     for link in links:
         await link.carry()  # the end of a connection is a packet, too
-
-
-def reserve(number: int, stack: ExitStack) -> list[int]:
-    """Return free ports. On Linux, no other program can take them until the stack ends.
-
-    Linux lets a server have the port of a socket that does not listen. Other systems do not, so there the ports are only free now.
-    """
-    sockets = [stack.enter_context(socket.socket()) for _ in range(number)]
-    for one in sockets:
-        one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        one.bind(("127.0.0.1", 0))
-    ports = [one.getsockname()[1] for one in sockets]
-    if sys.platform != "linux":
-        stack.close()
-    return ports
 
 
 def listen(port: int) -> socket.socket:

@@ -1,24 +1,19 @@
 """A Kafka for tests: real broker processes that a test can kill, pause, cut off and slow down.
 
-This module runs in the process of the tests, so it imports no broker. `tautolog.testing.supervisor` runs the brokers.
+This module runs in the process of the tests, so it imports no broker. `tautolog.local.supervisor` runs the brokers.
 """
 
 from __future__ import annotations
 
-import json
-import subprocess
-import sys
 import tempfile
-import threading
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from datetime import datetime
 from itertools import count
 from pathlib import Path
 from typing import Any, Final, Self
 
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.history.clients import History
+from tautolog.local.supervised import Supervised
 from tautolog.testing import recording
 from tautolog.testing.last_read import Record, read_all
 
@@ -101,23 +96,19 @@ class Kafka(Brokers):
         self._earlier_history: History | None = None
         self._temporary = tempfile.TemporaryDirectory(prefix="tautolog-") if folder is None else None
         self._folder = Path(self._temporary.name) if self._temporary else folder or Path()
-        self._log = self._folder / "broker.log"
+        self._supervisor = Supervised(self._folder)
+        self._ask = self._supervisor.ask
+        self._log = self._supervisor.log
         self._log_begin = 0
         self._topics: dict[str, str] = {}
         self._numbers = count(1)
         self._history: History | None = None
-        self._lock = threading.Lock()
-        self._process: subprocess.Popen[str] | None = None
 
     def __enter__(self) -> Self:
         """Start the brokers, and wait until they are ready."""
         __tracebackhide__ = True
         recording.prepare()
-        command = [sys.executable, "-P", "-m", "tautolog.testing.supervisor", str(self._folder)]
-        with self._log.open("a", encoding="utf-8") as log:
-            self._process = subprocess.Popen(  # noqa: S603  # a program of this package
-                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True, start_new_session=True
-            )
+        self._supervisor.start()
         try:
             self._start()
         except BaseException:
@@ -130,9 +121,7 @@ class Kafka(Brokers):
 
     def stop(self) -> None:
         """End the brokers, and delete their data."""
-        if self._process is not None:
-            self._process.communicate()
-            self._process = None
+        self._supervisor.stop()
         if self._temporary is not None:
             self._temporary.cleanup()
 
@@ -206,9 +195,9 @@ class Kafka(Brokers):
         self._log.touch()  # the report needs it, even if no broker starts
         self._log_begin = self._log.stat().st_size
         wanted = settings(partitions, config)
-        if self._process is None or own or self._faulty or wanted != self._settings:
+        if not self._supervisor.running or own or self._faulty or wanted != self._settings:
             self._settings = wanted
-            if self._process is None:
+            if not self._supervisor.running:
                 self.__enter__()
             else:
                 self._start()
@@ -258,34 +247,7 @@ class Kafka(Brokers):
         self._struck.append((fault, numbers))
         if self._history is not None:
             self._history.fault(fault, numbers)
-        now = datetime.now().astimezone().strftime("%H:%M:%S.%f")[:-3]
-        with self._log.open("a", encoding="utf-8") as log:
-            log.write(f"test: {now} {fault}: broker {', '.join(map(str, numbers))}\n")
-        self._ask(fault, numbers, *arguments)
-
-    def _ask(self, *command: object) -> Any:
-        """Send a command to the supervisor, and return the result."""
-        __tracebackhide__ = True
-        if self._process is None or self._process.stdin is None or self._process.stdout is None:
-            raise RuntimeError("this Kafka does not run: use it with `with`")
-        with self._lock:
-            number = next(self._numbers)
-            answer: dict[str, Any] = {}
-            with suppress(BrokenPipeError):
-                self._process.stdin.write(f"{json.dumps([number, *command])}\n")
-                self._process.stdin.flush()
-                for line in self._process.stdout:
-                    answer = json.loads(line)
-                    if (
-                        answer["number"] == number
-                    ):  # a timeout can have interrupted the test before it read an older answer
-                        break
-            if not answer:
-                self._process.communicate()
-                self._process = None
-        if "result" not in answer:
-            raise RuntimeError(f"{answer.get('error', 'the brokers have ended')} (log: {self._log})")
-        return answer["result"]
+        self._supervisor.cause(fault, numbers, *arguments)
 
 
 def settings(partitions: int, config: Mapping[str, object]) -> dict[str, str]:

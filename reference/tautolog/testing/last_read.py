@@ -6,7 +6,6 @@ so that another thread of a test can end a fault in the meantime.
 
 from __future__ import annotations
 
-import threading
 import time
 from base64 import b64decode
 from collections.abc import Callable, Iterable
@@ -53,7 +52,7 @@ def read_all(
         start, end, written = _answer(ask, "offsets", topic, partition, committed)
         settled = settled or time.monotonic() + SETTLE_S
         while end < written and time.monotonic() < settled:
-            threading.Event().wait(POLL_S)
+            time.sleep(POLL_S)
             start, end, _ = _answer(ask, "offsets", topic, partition, committed)
         while start < end:
             start, rows = _answer(ask, "fetch", topic, partition, start, end, committed)
@@ -66,7 +65,7 @@ def _answer(ask: Callable[..., Any], command: str, topic: str, partition: int, *
     while (answer := ask(command, topic, partition, *arguments)) is None:
         if time.monotonic() > deadline:
             raise TimeoutError(f"partition {partition} of {topic} could not be read for {LIMIT_S:g} s")
-        threading.Event().wait(POLL_S)
+        time.sleep(POLL_S)
     return answer
 
 

@@ -84,7 +84,7 @@ def test_wrong_usage(options, words):
 @pytest.mark.parametrize("error", [KeyError(7), StorageError("damaged")])
 def test_broker_that_stops_by_itself_is_recorded(tmp_path, error):
     with HistoryFile(tmp_path / "history.jsonl") as recorder:
-        Chaos(None, [], recorder).record_failures(f"broker 1: INFO stopping\nbroker 2: ERROR {explain(error)[1]}\n")
+        Chaos(None, 3, [], recorder).record_failures(f"broker 1: INFO stopping\nbroker 2: ERROR {explain(error)[1]}\n")
     assert [(event["process"], event["f"]) for event in events(tmp_path)] == [("broker-2", "failed")]
 
 

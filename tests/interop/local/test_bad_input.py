@@ -8,8 +8,9 @@ import sys
 
 import pytest
 
-from support.served import TIMEOUT_S, Served
-from tautolog.experiments.systems.system import free_port
+from support.served import TIMEOUT_S
+from tautolog.local.ports import free_port
+from tautolog.local.served import Served
 from tautolog.net.directory import claim
 
 
@@ -121,7 +122,7 @@ def test_changed_number_of_brokers_is_refused(tmp_path):
 
 def test_cluster_that_already_runs_is_refused(tmp_path):
     config = tmp_path / "data" / "1" / "node.toml"
-    with Served(tmp_path, arguments=("--brokers", "2")):
+    with Served(tmp_path, brokers=2):
         before = config.read_bytes()
         again = ("--brokers", "2", "--data", str(tmp_path / "data"), "--listen", "127.0.0.1:0")
         assert "is in use by another broker" in refused(tmp_path / "nowhere", *again)

@@ -10,8 +10,6 @@ import signal
 import subprocess
 import sys
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -19,10 +17,10 @@ import pytest
 from support.raw_client import RawClient
 from support.served import TIMEOUT_S, wait_for
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tautolog.demo.broker import Brokers
 from tautolog.demo.run import PRODUCER, TOPIC, kill_the_leader, leader, run_with
 from tautolog.local.load.clients import silence_client_log
 from tautolog.local.proxy import Proxy
+from tautolog.local.served import QUICK_GROUPS, Served
 from tautolog_checkers import check_history
 from tautolog_checkers.guarantees import DAMAGE
 from tautolog_checkers.history.jsonl import read_jsonl
@@ -32,7 +30,7 @@ from tautolog_checkers.history.jsonl import read_jsonl
 def brokers(tmp_path):
     """Three brokers, not started yet. The fixture ends all their processes, also paused ones."""
     silence_client_log()
-    cluster = Brokers(tmp_path, 3, broker_session_timeout_ms=2000)
+    cluster = Served(tmp_path, QUICK_GROUPS | {"broker.session.timeout.ms": 2000}, brokers=3)
     yield cluster
     cluster.stop()
     for path in cluster.data.glob("*/pid"):
@@ -76,18 +74,17 @@ def pause_the_leader(brokers, recorder):
 def restart_each_in_turn(brokers, recorder):
     """SIGTERM: the leaders move first, then the process ends with exit code 0. The next one follows when all replicas are in sync."""
     log = brokers.folder / "broker.log"
-    restart_seconds = 0.0
     for number in (1, 2, 3):
         ended = f"broker {number} has ended (exit code 0)"
         recorder.event("nemesis", "info", "stop", f"broker-{number}")
         brokers.send(signal.SIGTERM, number)
         wait_for(lambda ended=ended: ended in log.read_text(encoding="utf-8"))
-        restart_seconds = max(restart_seconds, brokers.restart(number))
+        brokers.restart(number)
         recorder.event("nemesis", "info", "restart", f"broker-{number}")
         host, port = brokers.bootstrap.split(",")[0].split(":")
         with RawClient((host, int(port))) as client:
             wait_for(lambda client=client: all(len(found.isr_nodes) == 3 for found in partitions(client)))
-    return restart_seconds
+    return 0.0
 
 
 def kill_all(brokers, recorder):
@@ -95,11 +92,10 @@ def kill_all(brokers, recorder):
     recorder.event("nemesis", "info", "kill", "all brokers")
     for number in (1, 2, 3):
         brokers.kill(number)
-    with ThreadPoolExecutor() as pool:  # a broker is ready when a majority of them runs
-        restart_seconds = max(pool.map(brokers.restart, (3, 1)))
+    brokers.restart(3, 1)
     brokers.restart(2)
     recorder.event("nemesis", "info", "restart", "all brokers")
-    return restart_seconds
+    return 0.0
 
 
 def many_kills_and_pauses(brokers, recorder):
@@ -136,7 +132,7 @@ def test_rolling_restart_fails_no_request(brokers):
 
 
 def test_no_record_is_lost_if_the_producer_cannot_reach_the_leader(brokers):
-    with CountingProxy(3, brokers.address) as proxy:
+    with CountingProxy(3, brokers.address_of) as proxy:
 
         def cut(brokers, recorder):
             unreachable = leader(brokers.bootstrap)
@@ -148,7 +144,7 @@ def test_no_record_is_lost_if_the_producer_cannot_reach_the_leader(brokers):
             recorder.event("nemesis", "info", "heal", f"producer from broker-{unreachable}")
             return 0.0
 
-        brokers.start = partial(brokers.start, "--advertise", ",".join(proxy.addresses))
+        brokers.arguments = "--advertise", ",".join(proxy.addresses)
         measured = run_with(brokers, cut, lambda *_: None, orders=2400, rate=400)
     assert measured.acknowledged == 2400
     assert_holds(measured)

@@ -10,13 +10,14 @@ import pytest
 
 from support.command import command
 from support.raw_client import RawClient
-from support.served import TIMEOUT_S, Program, Served, wait_for
+from support.served import TIMEOUT_S, Program, wait_for
 from tautolog.core.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     ScramCredentialUpsertion,
 )
 from tautolog.core.messages.metadata import MetadataRequest
-from tautolog.local.proxy import reserve
+from tautolog.local.ports import reserve
+from tautolog.local.served import Served
 
 pytestmark = pytest.mark.nightly
 

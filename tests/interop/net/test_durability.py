@@ -13,7 +13,7 @@ import pytest
 
 from support.power import survivors
 from support.raw_client import PRODUCE, RawClient, batch, produce_request
-from support.served import Served, wait_for
+from support.served import wait_for
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.core.messages.init_producer_id import InitProducerIdRequest
@@ -24,6 +24,8 @@ from tautolog.core.messages.offset_commit import (
 )
 from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from tautolog.core.records.record import build, records
+from tautolog.local.process import StartError
+from tautolog.local.served import Served
 
 OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, INIT_PRODUCER_ID = 8, 9, 10, 22
 
@@ -344,7 +346,7 @@ def test_full_file_system(tmp_path):
             fill(disk / "more ballast")
             assert broker.stop() == 0
             assert "Traceback" not in broker.log_text()
-            with pytest.raises(AssertionError, match="did not start"):
+            with pytest.raises(StartError, match="did not start"):
                 broker.start()
             assert "cannot be written: No space left on device" in broker.log_text()
             assert "Traceback" not in broker.log_text()

@@ -13,9 +13,10 @@ from click.testing import CliRunner
 
 from support.observed import commit, get, metrics_urls, scrape
 from support.raw_client import FETCH, RawClient, batch, fetch_request
-from support.served import Served, wait_for
+from support.served import wait_for
 from tautolog.cli.main import tautolog
 from tautolog.experiments.systems.kafka import KafkaClient
+from tautolog.local.served import Served
 from tautolog.net import monitor
 from tautolog.net.meter import MOST_SKIPPED
 from tautolog.web import MOST_CONNECTIONS

@@ -11,11 +11,12 @@ from confluent_kafka import Consumer, KafkaError, Producer
 
 from conformance.talk import Connection
 from support.logins import LoginClient, ports_in
-from support.served import TIMEOUT_S, Served
+from support.served import TIMEOUT_S
 from tautolog.cli.main import tautolog
 from tautolog.core.configs.definitions import STANDARD_AUTHORIZER
 from tautolog.core.messages.allocate_producer_ids import AllocateProducerIdsRequest
 from tautolog.core.messages.metadata import MetadataRequest
+from tautolog.local.served import Served
 
 pytestmark = pytest.mark.xdist_group("permissions")
 
@@ -207,7 +208,7 @@ def test_transaction_of_a_user_with_few_permissions_in_a_cluster(tmp_path):
         "super.users": "User:admin",
         "transaction.state.log.num.partitions": "3",
     }
-    with Served(tmp_path, settings, arguments=("--brokers", "3", "--audit-log", str(tmp_path / "audit"))) as served:
+    with Served(tmp_path, settings, brokers=3, arguments=("--audit-log", str(tmp_path / "audit"))) as served:
         run(served, f"acl add shop --operation write --topic orders --transactional-id shop {admin}")
         run(served, f"topic create orders --partitions 3 {admin}")
         producer = Producer(login("shop") | {"bootstrap.servers": served.bootstrap, "transactional.id": "shop"})

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import socket
 from contextlib import ExitStack
 
 import pytest
 from click.testing import CliRunner
 
-from support.served import Served, wait_for
+from support.served import wait_for
 from tautolog.cli.main import tautolog
+from tautolog.local.ports import free_ports
+from tautolog.local.served import Served
 
 
 class Configured(Served):
@@ -17,12 +18,6 @@ class Configured(Served):
 
     def command(self):
         return [*self.program, "serve", "--config", str(self.folder / "node.toml")]
-
-
-def free_ports(count):
-    with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [taken.getsockname()[1] for taken in sockets]
 
 
 def write(folder, **settings):

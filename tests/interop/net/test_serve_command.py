@@ -9,7 +9,8 @@ import sys
 import pytest
 
 from support.raw_client import RawClient
-from support.served import TIMEOUT_S, Program, Served, wait_for
+from support.served import TIMEOUT_S, Program, wait_for
+from tautolog.local.served import Served
 
 
 def serve(*arguments):
@@ -35,17 +36,17 @@ def refused(done):
 def test_prints_one_line_when_ready_and_ends_on_sigterm(tmp_path):
     broker = Served(tmp_path, arguments=("--log-level", "info"))
     broker.launch()
-    line = broker.process.stdout.readline()
+    line = broker.process.output.readline()
     assert re.fullmatch(rf"tautolog: ready on 127\.0\.0\.1:\d+ \(data in {re.escape(str(broker.data))}\)\n", line)
-    broker.process.send_signal(signal.SIGTERM)
-    assert broker.process.stdout.read() == ""
+    broker.process.send(signal.SIGTERM)
+    assert broker.process.output.read() == ""
     assert broker.ended() == 0
     assert "Traceback" not in broker.log_text()
 
 
 def test_ends_on_sigint(tmp_path):
     with Served(tmp_path) as broker:
-        broker.process.send_signal(signal.SIGINT)
+        broker.process.send(signal.SIGINT)
         assert broker.ended() == 0
 
 
@@ -156,7 +157,7 @@ def test_clients_get_the_advertised_address(tmp_path):
 
     broker = Served(tmp_path, arguments=("--advertise", "queue.example:19092"))
     broker.launch()
-    line = broker.process.stdout.readline()
+    line = broker.process.output.readline()
     try:
         assert "ready on queue.example:19092" in line
         port = int(re.search(r"listening on PLAINTEXT://127\.0\.0\.1:(\d+)", broker.log_text())[1])

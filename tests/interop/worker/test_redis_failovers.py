@@ -12,9 +12,9 @@ import trustme
 from redis.crc import key_slot
 
 from support import redis_setups
-from support.redis_server import free_port
 from support.served import wait_for
 from support.workers import Environment, running, until
+from tautolog.local.ports import free_port
 from tautolog.worker.store import LeaseLost, Partition, Progress, StoreError, StoreUnavailable, open_store
 
 ORDERS = Partition("t1", 0)

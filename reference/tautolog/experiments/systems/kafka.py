@@ -7,7 +7,6 @@ user's cache.
 from __future__ import annotations
 
 import os
-import select
 import shutil
 import socket
 import struct
@@ -15,7 +14,6 @@ import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
@@ -27,7 +25,9 @@ from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopi
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.records.record import build
 from tautolog.experiments.systems.client import TIMEOUT_S, Client
-from tautolog.experiments.systems.system import System, free_port
+from tautolog.experiments.systems.system import System
+from tautolog.local.ports import free_port
+from tautolog.local.served import Served
 from tautolog.wire.codec import decode_response, encode_request
 
 VERSION: Final = "4.4.0"
@@ -76,7 +76,7 @@ class KafkaClient(Client):
             raise OSError(f"the topic was not created: error {answer.topics[0].error_code}")
         deadline = time.monotonic() + TIMEOUT_S
         while self._fetch(0).error_code and time.monotonic() < deadline:
-            select.select([], [], [], 0.01)  # the partition has no leader yet
+            time.sleep(0.01)  # the partition has no leader yet
 
     def _encode(self) -> bytes:
         self._batch = bytes(build([(None, self.value)] * self.together, timestamp=time.time_ns() // 1_000_000))
@@ -150,8 +150,9 @@ class Tautolog(KafkaSystem):
         return tautolog.__version__
 
     def _command(self) -> list[str]:
-        arguments = ["--data", str(self.folder / "data"), "--listen", self.bootstrap, "--fsync", self.fsync]
-        return [self.program, "-m", "tautolog", "serve", *arguments, "--log-level", "warning"]
+        served = Served(self.folder, fsync=self.fsync, arguments=("--log-level", "warning"))
+        served.port = self.port
+        return served.command()
 
 
 class ApacheKafka(KafkaSystem):
@@ -281,5 +282,6 @@ def cluster(
 
 def start_all(nodes: Sequence[ApacheKafka]) -> float:
     """Start the brokers of a cluster at the same time, because they need a majority. Return the seconds."""
-    with ThreadPoolExecutor() as pool:
-        return max(pool.map(ApacheKafka.start, nodes))
+    for node in nodes:
+        node.launch()
+    return max(node.await_ready() for node in nodes)

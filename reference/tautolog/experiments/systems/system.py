@@ -9,35 +9,15 @@ import os
 import re
 import shutil
 import signal
-import socket
 import subprocess
-import time
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar, Self
 
 from tautolog.experiments.systems.client import Client
-
-
-class StartError(OSError):
-    """A system did not start. The message has the reason."""
-
-
-def free_port() -> int:
-    """Return a free port."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
-
-
-def resident_mb(pid: int) -> float:
-    """Resident memory of a process in MB."""
-    status = Path(f"/proc/{pid}/status").read_text(encoding="utf-8")
-    found = re.search(r"VmRSS:\s+(\d+)", status)
-    return int(found[1]) / 1024 if found else 0.0
+from tautolog.local.ports import free_port
+from tautolog.local.process import Program
 
 
 class System(ABC):
@@ -61,7 +41,7 @@ class System(ABC):
         self.folder = folder
         self.fsync = fsync
         self.port = free_port()
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: Program | None = None
 
     @property
     def bootstrap(self) -> str:
@@ -105,59 +85,34 @@ class System(ABC):
         return True
 
     def start(self) -> float:
-        """Start it, and return the seconds until it answers. After a restart it has the same port."""
-        self.folder.mkdir(parents=True, exist_ok=True)
-        command = self._command()
-        began = time.monotonic()
-        with (self.folder / "server.log").open("ab") as out:
-            self.process = subprocess.Popen(
-                command,
-                stdout=out,
-                stderr=out,
-                env={**os.environ, **self._environment()},
-                start_new_session=True,
-            )
-        try:
-            while not self._answers():
-                with suppress(subprocess.TimeoutExpired):
-                    self.process.wait(0.005)
-                self._check_start(time.monotonic() - began)
-        except BaseException:
-            self.stop()
-            raise
-        return time.monotonic() - began
+        """Start it, and return the seconds until it answers. After a restart it has the same port. Raises `StartError`."""
+        self.launch()
+        return self.await_ready()
 
-    def _check_start(self, seconds: float) -> None:
+    def launch(self) -> None:
+        """Start it without waiting."""
+        self.folder.mkdir(parents=True, exist_ok=True)
+        self.process = Program(self.name, self._command(), self.folder / "server.log", environment=self._environment())
+
+    def await_ready(self) -> float:
+        """Wait for it after `launch`."""
         assert self.process is not None
-        if self.process.returncode is not None or seconds > self.start_s:
-            said = (self.folder / "server.log").read_text(encoding="utf-8", errors="replace").split("\n")
-            raise StartError(f"{self.name} did not start: {' '.join(said[-5:]).strip() or 'its log is empty'}")
+        return self.process.await_answer(self._answers, self.start_s)
 
     def kill(self) -> None:
         """Stop it with kill -9."""
-        self._signal(signal.SIGKILL)
+        if self.process is not None:
+            self.process.end(signal.SIGKILL)
 
     def stop(self) -> None:
         """Stop it with SIGTERM, and with SIGKILL after 20 s."""
-        self._signal(signal.SIGTERM)
-        self._signal(signal.SIGKILL)
-
-    def _signal(self, number: signal.Signals) -> None:
-        """Send a signal to all its processes, because some servers are started by a script."""
         if self.process is not None:
-            with suppress(ProcessLookupError, subprocess.TimeoutExpired):
-                os.killpg(self.process.pid, number)
-                self.process.wait(20)
+            self.process.end(seconds=20)
 
     def resident_mb(self) -> float:
         """The resident memory of all its processes in MB."""
         assert self.process is not None
-        total = 0.0
-        for entry in Path("/proc").glob("[0-9]*"):
-            with suppress(OSError):
-                if os.getsid(int(entry.name)) == self.process.pid:
-                    total += resident_mb(int(entry.name))
-        return total
+        return self.process.resident_mb()
 
     def __enter__(self) -> Self:
         self.start()

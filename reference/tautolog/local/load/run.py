@@ -5,7 +5,6 @@ If the run cannot finish, the history gets the event `incomplete`. Then the verd
 
 from __future__ import annotations
 
-import threading
 import time
 from typing import Final
 
@@ -92,7 +91,7 @@ class Load:
                 error = max(member.last_error for member in self._members) or "none"
                 self._incomplete(f"the group did not read all acknowledged records (last error: {error})")
                 return
-            threading.Event().wait(0.05)
+            time.sleep(0.05)
 
     def _behind(self, partition: TopicPartition) -> bool:
         end = max(producer.ends[partition] for producer in self._producers)

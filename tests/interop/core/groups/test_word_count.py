@@ -20,8 +20,8 @@ from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsReq
 from tautolog.core.messages.describe_groups import DescribeGroupsRequest
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.core.messages.streams_group_describe import StreamsGroupDescribeRequest
-from tautolog.demo.broker import Brokers
 from tautolog.experiments.systems.kafka import VERSION
+from tautolog.local.served import QUICK_GROUPS, Served
 
 pytestmark = pytest.mark.nightly
 
@@ -29,12 +29,12 @@ HERE = Path(__file__).parent
 GROUP = "word-count"
 LINES = ["one two three four", "two four six eight", "three six nine twelve"] * 10
 SETTINGS = {
-    "offsets_topic_num_partitions": 2,
-    "transaction_state_log_num_partitions": 2,
-    "group_streams_heartbeat_interval_ms": 500,
-    "group_streams_session_timeout_ms": 15_000,
-    "group_streams_num_standby_replicas": 1,
-    "group_streams_topology_description_plugin_class": "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin",
+    "offsets.topic.num.partitions": 2,
+    "transaction.state.log.num.partitions": 2,
+    "group.streams.heartbeat.interval.ms": 500,
+    "group.streams.session.timeout.ms": 15_000,
+    "group.streams.num.standby.replicas": 1,
+    "group.streams.topology.description.plugin.class": "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin",
 }
 CONFIGS = [
     f"application.id={GROUP}",
@@ -64,9 +64,7 @@ class Application:
 
     def __init__(self, stack, folder, class_path, protocol):
         self.stack, self.folder, self.class_path, self.protocol = stack, folder, class_path, protocol
-        self.brokers = Brokers(folder, 3, **SETTINGS)
-        stack.callback(self.brokers.stop)
-        self.brokers.start()
+        self.brokers = stack.enter_context(Served(folder, QUICK_GROUPS | SETTINGS, brokers=3))
         self.alive = [1, 2, 3]
         self.ask(1, 19, 7, CreateTopicsRequest([CreatableTopic("lines", 2, 3), CreatableTopic("counts", 1, 3)], 30_000))
         address = {"bootstrap.servers": self.brokers.bootstrap}
@@ -77,7 +75,7 @@ class Application:
         self.sent, self.counted = Counter(), Counter()
 
     def ask(self, node_id, key, version, body):
-        with RawClient(self.brokers.address(node_id)) as client:
+        with RawClient(self.brokers.address_of(node_id)) as client:
             return client.ask(key, version, body)
 
     def start(self, name):

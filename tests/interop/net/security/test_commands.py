@@ -10,8 +10,9 @@ import pytest
 from click.testing import CliRunner
 
 from support.secured import PASSWORD, Issuer
-from support.served import Program, Served, wait_for
+from support.served import Program, wait_for
 from tautolog.cli.main import tautolog
+from tautolog.local.served import Served
 
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
 
@@ -83,7 +84,7 @@ def of_nodes(protocol, mechanism="PLAIN"):
 
 def cluster(tmp_path, more):
     settings = {"listeners": "SASL_SSL://127.0.0.1:0", "super.users": "User:admin;User:broker", **AUTHORIZER}
-    return Served(tmp_path, Issuer(tmp_path).settings() | settings | more, arguments=("--brokers", "3"))
+    return Served(tmp_path, Issuer(tmp_path).settings() | settings | more, brokers=3)
 
 
 @pytest.mark.parametrize(

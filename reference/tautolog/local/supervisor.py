@@ -1,6 +1,6 @@
-"""Runs the brokers of a test session: `python -m tautolog.testing.supervisor FOLDER`.
+"""Runs brokers that fail on demand: `python -m tautolog.local.supervisor FOLDER`.
 
-pytest starts this program and sends commands. A command is a JSON list on a line: a number, a method of `Cluster`, and its arguments. The
+`Supervised` starts this program and sends commands. A command is a JSON list on a line: a number, a method of `Cluster`, and its arguments. The
 answer is {"number": …, "result": …} or {"number": …, "error": "one sentence"}. `start` replaces the cluster by a new one.
 
 The program ends all its brokers when its standard input ends, or when the process that started it has ended for any reason. A
@@ -56,7 +56,7 @@ class Supervisor:
 async def serve(supervisor: Supervisor) -> None:
     """Carry out commands until the standard input ends, or the parent process has ended."""
     parent = os.getppid()
-    commands = await lines_of(sys.stdin.fileno())
+    commands = await lines_of(sys.stdin)
     command = asyncio.ensure_future(commands.readline())
     try:
         while os.getppid() == parent:
@@ -67,7 +67,7 @@ async def serve(supervisor: Supervisor) -> None:
                 answer = await supervisor.answer(*json.loads(command.result()))
                 command = asyncio.ensure_future(commands.readline())
                 with suppress(BrokenPipeError):
-                    print(json.dumps(answer), flush=True)  # noqa: T201  # pytest reads it
+                    print(json.dumps(answer), flush=True)  # noqa: T201  # `Supervised` reads it
     finally:
         await supervisor.stop()
 
