@@ -1,29 +1,25 @@
 """Measures three brokers and three brokers of Apache Kafka: `python -m benchmarks.cluster [--rounds N] [--seconds S]`.
 
 All topics have three replicas, `min.insync.replicas=2` and `acks=all`. Both clusters run at the same time on the same
-disk. This process sends the load to one of them at a time. A figure is the median of its rounds. The ratio compares
-Tautolog with Apache Kafka.
+disk. This process sends the load to one of them at a time.
 """
 
 from __future__ import annotations
 
-import argparse
 import itertools
 import os
-import shutil
 import signal
-import statistics
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
-from typing import Any, NamedTuple, Protocol, Self
+from typing import Any, Protocol, Self
 
 from benchmarks import coordinators, librdkafka, raw
+from benchmarks.framework import OURS, CommandLine, Row, Table, scratch
 from tautolog.experiments.systems import kafka
 from tautolog.local.process import resident_mb
 from tautolog.local.served import QUICK_GROUPS, Served
@@ -41,8 +37,6 @@ SMALL_TOPICS = {
 
 class Cluster(Protocol):
     """Three brokers, 1 to 3."""
-
-    name: str
 
     @property
     def addresses(self) -> list[str]:
@@ -67,10 +61,7 @@ class Cluster(Protocol):
 class Ours:
     """Tautolog. One command starts three processes."""
 
-    name = "Tautolog"
-
     def __init__(self, folder: Path) -> None:
-        folder.mkdir()
         self._brokers = Served(
             folder,
             {"min.insync.replicas": 2, **QUICK_GROUPS, **SMALL_TOPICS},
@@ -94,8 +85,6 @@ class Ours:
 
 class Kafka:
     """Apache Kafka 4.4.0. Each node is both a broker and a controller."""
-
-    name = "Apache Kafka"
 
     def __init__(self, folder: Path) -> None:
         settings = {"min.insync.replicas": "2", "offsets.topic.replication.factor": "3"}
@@ -122,13 +111,6 @@ class Kafka:
     def close(self) -> None:
         for node in self._nodes:
             node.stop()
-
-
-class Row(NamedTuple):
-    """One load. `titles` has a title for each figure that it measures, with the target of Tautolog: a ratio (with an x) or a limit."""
-
-    titles: dict[str, str]
-    measure: Callable[[Cluster, float], tuple[float, ...]]
 
 
 @contextmanager
@@ -158,14 +140,14 @@ def new_topic(cluster: Cluster, partitions: int = 1) -> tuple[str, int]:
     return name, next(int(found["leader_id"]) for found in topic["partitions"] if found["partition_index"] == 0)
 
 
-def produce(size: int, batch: int, unit: float) -> Callable[[Cluster, float], tuple[float]]:
+def produce(size: int, batch: int, unit: float) -> Callable[[Cluster, float], float]:
     settings = {"acks": "all", "batch.size": str(batch), "batch.num.messages": "100000", "linger.ms": "5"}
 
-    def measure(cluster: Cluster, seconds: float) -> tuple[float]:
+    def measure(cluster: Cluster, seconds: float) -> float:
         topic, _ = new_topic(cluster)
         bootstrap, ahead = ",".join(cluster.addresses), max(20_000, 32 * batch // size)
         sent, took = librdkafka.produce(bootstrap, topic, size=size, seconds=seconds, ahead=ahead, settings=settings)
-        return (sent / took * unit,)
+        return sent / took * unit
 
     return measure
 
@@ -175,9 +157,11 @@ def latency(partitions: int = 1, *, consumer: bool = False) -> Callable[[Cluster
 
     def measure(cluster: Cluster, seconds: float) -> tuple[float, float]:
         topic, leader = new_topic(cluster, partitions)
-        with consuming(cluster, topic) if consumer else nullcontext():
-            times = raw.latency(cluster.addresses[leader - 1], topic, int(1000 * seconds))
-        return times[len(times) // 2], times[len(times) * 99 // 100]
+        with (
+            consuming(cluster, topic) if consumer else nullcontext(),
+            raw.Topic(cluster.addresses[leader - 1], topic) as client,
+        ):
+            return raw.latency(client, int(1000 * seconds))
 
     return measure
 
@@ -198,19 +182,19 @@ def consuming(cluster: Cluster, topic: str) -> Iterator[None]:
             reader.join()
 
 
-def transactions(cluster: Cluster, seconds: float) -> tuple[float]:
+def transactions(cluster: Cluster, seconds: float) -> float:
     topic, _ = new_topic(cluster, 3)
-    return (coordinators.transactions(",".join(cluster.addresses), topic, partitions=3, records=100, seconds=seconds),)
+    return coordinators.transactions(",".join(cluster.addresses), topic, partitions=3, records=100, seconds=seconds)
 
 
-def rebalance(cluster: Cluster, _: float) -> tuple[float]:
+def rebalance(cluster: Cluster, _: float) -> float:
     topic = new_topic(cluster, 100)[0]
-    return (1000 * coordinators.rebalance(",".join(cluster.addresses), topic, partitions=100, members=50),)
+    return 1000 * coordinators.rebalance(",".join(cluster.addresses), topic, partitions=100, members=50)
 
 
-def share_group(cluster: Cluster, seconds: float) -> tuple[float]:
+def share_group(cluster: Cluster, seconds: float) -> float:
     topic, _ = new_topic(cluster)
-    return (coordinators.share(",".join(cluster.addresses), topic, count=int(50_000 * seconds)) / 1000,)
+    return coordinators.share(",".join(cluster.addresses), topic, count=int(50_000 * seconds)) / 1000
 
 
 class Sending:
@@ -269,7 +253,7 @@ class Sending:
             self._news.notify_all()
 
 
-def leader_dies(cluster: Cluster, seconds: float) -> tuple[float]:
+def leader_dies(cluster: Cluster, seconds: float) -> float:
     """Kill the leader with kill -9 under load."""
     topic, leader = new_topic(cluster)
     with Sending(cluster, topic) as load:
@@ -277,7 +261,7 @@ def leader_dies(cluster: Cluster, seconds: float) -> tuple[float]:
         os.kill(cluster.pid(leader), signal.SIGKILL)
         load.go_on(SETTLED_S)
     cluster.restart(leader)
-    return (load.longest_gap,)
+    return load.longest_gap
 
 
 def rolling_restart(cluster: Cluster, seconds: float) -> tuple[float, float]:
@@ -295,61 +279,45 @@ def rolling_restart(cluster: Cluster, seconds: float) -> tuple[float, float]:
 
 
 ROWS = (
-    Row({"acks=all, 1 MB batches, MB/s": ">= 2x"}, produce(1000, 1_000_000, 1e-3)),
-    Row({"acks=all, 16 KB batches, MB/s": ">= 3x"}, produce(1000, 16_384, 1e-3)),
-    Row({"acks=all, 100 B records, M records/s": ">= 1.5x"}, produce(100, 262_144, 1e-6)),
-    Row({"one at a time, acks=all, p50, ms": "<= 1.3x", "the same, p99, ms": "<= 1.5x"}, latency()),
-    Row({"with 300 partitions, p50, ms": "<= 1.3x", "with 300 partitions, p99, ms": "<= 1.5x"}, latency(300)),
-    Row({"with a consumer, p50, ms": "<= 1.3x", "with a consumer, p99, ms": "<= 1.5x"}, latency(consumer=True)),
-    Row({"coordinator: transactions of 100 records, 1/s": ">= 1x"}, transactions),
-    Row({"coordinator: rebalance of 50 members (KIP-848), ms": "<= 1x"}, rebalance),
-    Row({"coordinator: share group, k records/s": ">= 1x"}, share_group),
-    Row({"leader killed: longest time without acknowledgements, s": "<= 1"}, leader_dies),
+    Row({"produce-1mb": "acks=all, 1 MB batches, MB/s"}, produce(1000, 1_000_000, 1e-3)),
+    Row({"produce-16kb": "acks=all, 16 KB batches, MB/s"}, produce(1000, 16_384, 1e-3)),
+    Row({"produce-100b": "acks=all, 100 B records, M records/s"}, produce(100, 262_144, 1e-6)),
+    Row({"latency-p50": "one at a time, acks=all, p50, ms", "latency-p99": "the same, p99, ms"}, latency()),
+    Row({"wide-p50": "with 300 partitions, p50, ms", "wide-p99": "with 300 partitions, p99, ms"}, latency(300)),
+    Row({"read-p50": "with a consumer, p50, ms", "read-p99": "with a consumer, p99, ms"}, latency(consumer=True)),
+    Row({"transactions": "coordinator: transactions of 100 records, 1/s"}, transactions),
+    Row({"rebalance": "coordinator: rebalance of 50 members (KIP-848), ms"}, rebalance),
+    Row({"share": "coordinator: share group, k records/s"}, share_group),
+    Row({"leader-killed": "leader killed: longest time without acknowledgements, s"}, leader_dies),
     Row(
-        {"rolling restart: failed messages": "0", "rolling restart: longest time without acknowledgements, s": ""},
+        {
+            "rolling-failed": "rolling restart: failed messages",
+            "rolling-gap": "rolling restart: longest time without acknowledgements, s",
+        },
         rolling_restart,
     ),
 )
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.cluster", description=__doc__)
-    parser.add_argument("--rounds", type=int, default=3, help="rounds of each row (default 3)")
-    parser.add_argument("--seconds", type=float, default=2.0, help="length of one load (default 2)")
-    parser.add_argument("--only", metavar="TEXT", default="", help="only the rows whose title has this text")
+def main() -> None:
+    parser = CommandLine("benchmarks.cluster", __doc__, seconds=2.0)
     parser.add_argument("--without-kafka", action="store_true", help="only Tautolog")
     options = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(130))  # so that all brokers are stopped
-    folder = Path(tempfile.mkdtemp(prefix="tautolog-bench-"))
-    clusters: list[Cluster] = [Ours(folder / "ours")]
-    why = "not asked for" if options.without_kafka else kafka.ApacheKafka.missing()
-    if why is None:
-        clusters.append(Kafka(folder / "kafka"))
-    else:
-        print(f"without Apache Kafka: {why}")
-    print(f"{'':58}" + "".join(f"{cluster.name:>15}" for cluster in clusters) + "      ratio   target")
-    with ExitStack() as stack:
-        stack.callback(shutil.rmtree, folder, ignore_errors=True)
-        for cluster in clusters:
+    rows = parser.choose(ROWS, options.only)
+    with scratch() as folder, ExitStack() as stack:
+        clusters: dict[str, Cluster] = {OURS: Ours(folder / "ours")}
+        if why := "not asked for" if options.without_kafka else kafka.ApacheKafka.missing():
+            print(f"without Apache Kafka: {why}")
+        else:
+            clusters[kafka.ApacheKafka.name] = Kafka(folder / "kafka")
+        for cluster in clusters.values():
             stack.callback(cluster.close)
-        show("start of three brokers, s", [cluster.start() for cluster in clusters], "<= 0.8")
-        for row in ROWS:
-            if not any(options.only in title for title in row.titles):
-                continue
-            rounds = [[row.measure(cluster, options.seconds) for cluster in clusters] for _ in range(options.rounds)]
-            for number, (title, target) in enumerate(row.titles.items()):
-                values = zip(*([figures[number] for figures in one] for one in rounds), strict=True)
-                show(title, [statistics.median(found) for found in values], target)
-        memory = [max(resident_mb(cluster.pid(number)) for number in NUMBERS) for cluster in clusters]
-        show("memory of the largest broker, MB", memory, "<= 150")
-    return 0
-
-
-def show(title: str, figures: list[float], target: str) -> None:
-    """Print one line: the figure of each cluster, and the ratio."""
-    ratio = f"{figures[0] / figures[1]:.2f}x" if len(figures) > 1 and figures[1] else ""
-    print(f"{title:58}" + "".join(f"{figure:15.3g}" for figure in figures) + f"{ratio:>11}   {target}", flush=True)
+        table = Table(options, list(clusters), [kafka.ApacheKafka.name])
+        table.add("start", "start of three brokers, s", {name: [one.start()] for name, one in clusters.items()})
+        table.compare(rows, clusters, options.seconds)
+        memory = {name: [max(resident_mb(one.pid(number)) for number in NUMBERS)] for name, one in clusters.items()}
+        table.add("memory", "memory of the largest broker, MB", memory)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -1,26 +1,25 @@
 """Measures the core alone: `Broker.receive` with messages in memory and a disk in memory.
 
-    python -m benchmarks.core_path [--seconds 1] [--profile PRODUCE-1]
+    python -m benchmarks.core_path [--seconds S] [--only ROW…] [--profile]
 
-There is no socket, no codec and no file. Each line is one case. The time is CPU time, so a busy machine has little
-influence: requests/s, MB/s, microseconds per request.
+There is no socket, no codec and no file. The figures are for CPU time.
 """
 
 from __future__ import annotations
 
-import argparse
-import cProfile
-import pstats
-import time
 from collections.abc import Callable
+from functools import partial
 
+from benchmarks.framework import CommandLine, Row, Table, calls_a_second, profile
 from tautolog.core.broker import Broker
-from tautolog.core.messages.create_topics import CreatableTopic
+from tautolog.core.messages import api_keys
+from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.node import Peer, Reply, Request, Synced
 from tautolog.core.ports import Instant, StorageError
 from tautolog.core.records.record import Record, build
+from tautolog.sim.choices import SeededStream
 
 NOW = Instant(1_000, 1_700_000_000_000)
 PEER = Peer(1, "/127.0.0.1")
@@ -70,49 +69,39 @@ class Memory:
         names = (path.removeprefix(prefix).partition("/") for path in self.files if path.startswith(prefix))
         return sorted({name + slash for name, slash, _ in names})
 
-    def sync(self, path):
+    def mark_dirty(self, path):
         pass
 
     def sync_all(self):
         pass
 
 
-class Chance:
-    def __init__(self):
-        self.given = 0
-
-    def below(self, bound):
-        self.given += 1
-        return self.given % bound
-
-    def uuid(self):
-        self.given += 1
-        return self.given.to_bytes(16, "big")
-
-
 def broker(partitions: int) -> Broker:
-    made = Broker(Memory(), Chance(), cluster_id="benchmark-of-the-core-")
+    """A broker that is ready, and leads the partitions of the topic `orders`."""
+    made = Broker(Memory(), SeededStream(0, "broker"), cluster_id="benchmark-of-the-core-")
     made.start(NOW)
     settle(made)
-    made.controller.create_topics([CreatableTopic("orders", partitions, -1, [], [])])
+    body = CreateTopicsRequest([CreatableTopic("orders", partitions, -1, [], [])], 30_000)
+    made.receive(NOW, PEER, Request(api_keys.CREATE_TOPICS, 7, "benchmark", body, 0))
     settle(made)
+    assert len(made.replicas.partitions) == partitions
     return made
 
 
 def settle(subject: Broker) -> None:
-    """Carry out the effects of a step that changed the metadata. In memory, everything is durable at once."""
-    while subject.outbox:
-        effects = [*subject.outbox]
-        subject.outbox.clear()
+    """Take the steps that follow a change of the metadata. In memory, everything is durable at once."""
+    while subject.outbox or subject.next_wake() <= NOW.monotonic_ms:
+        effects, subject.outbox = subject.outbox, []
         for effect in effects:
             if isinstance(effect, Synced):
                 subject.durable(NOW, effect.mark)
+        subject.wake(NOW)
 
 
-def produce(count: int, size: int, partitions: int = 1, **producer: int) -> tuple[Callable[[], object], int]:
+def produce(count: int, size: int, partitions: int = 1) -> tuple[Callable[[], object], int]:
     """Return a function that sends one request, and the number of bytes in its records."""
     subject = broker(partitions)
-    batch = build([Record(0, NOW.wall_ms, None, b"v" * size) for _ in range(count)], **producer)
+    batch = build([Record(0, NOW.wall_ms, None, b"v" * size) for _ in range(count)])
     template, data = bytes(batch), [bytearray(batch) for _ in range(partitions)]
     sequence = 0
 
@@ -123,7 +112,7 @@ def produce(count: int, size: int, partitions: int = 1, **producer: int) -> tupl
         parts = [PartitionProduceData(index, memoryview(buffer)) for index, buffer in enumerate(data)]
         body = ProduceRequest(None, 1, 30_000, [TopicProduceData("orders", bytes(16), parts)])
         sequence += 1
-        subject.receive(NOW, PEER, Request(0, 9, "benchmark", body, sequence))
+        subject.receive(NOW, PEER, Request(api_keys.PRODUCE, 9, "benchmark", body, sequence))
         (reply,) = subject.outbox
         assert isinstance(reply, Reply)
         assert reply.message.responses[0].partition_responses[0].error_code == 0
@@ -150,77 +139,68 @@ def fetch(max_bytes: int, *, session: bool, partitions: int = 1) -> tuple[Callab
         if session:
             body.session_id, body.session_epoch = session_id, epoch
             epoch += 1
-        subject.receive(NOW, PEER, Request(1, 12, "benchmark", body, 0))
+        subject.receive(NOW, PEER, Request(api_keys.FETCH, 12, "benchmark", body, 0))
         (reply,) = subject.outbox
         session_id = reply.message.session_id
         bytes_read = sum(len(part.records) for part in reply.message.responses[0].partitions)
         subject.outbox.clear()
 
     ask()
+    assert bytes_read
     return ask, bytes_read
 
 
 def tail() -> tuple[Callable[[], object], int]:
     """A fetch waits at the end of the log, and a new record completes it: two requests, two answers."""
-    send, size = produce(1, 1000)
-    subject = send.__closure__[[*send.__code__.co_freevars].index("subject")].cell_contents
+    subject = broker(1)
+    one = build([Record(0, NOW.wall_ms, None, b"v" * 1000)])
 
     def both():
         body = FetchRequest(None, -1, max_wait_ms=500, min_bytes=1, max_bytes=1 << 20)
         end = subject.replicas.partitions["orders", 0].high_watermark
         body.topics = [FetchTopic("orders", bytes(16), [FetchPartition(0, 0, end, -1, -1, 1 << 20)])]
-        subject.receive(NOW, PEER, Request(1, 12, "benchmark", body, -1))
+        subject.receive(NOW, PEER, Request(api_keys.FETCH, 12, "benchmark", body, -1))
         part = [PartitionProduceData(0, bytes(one))]
         body = ProduceRequest(None, 1, 30_000, [TopicProduceData("orders", bytes(16), part)])
-        subject.receive(NOW, PEER, Request(0, 9, "benchmark", body, 0))
+        subject.receive(NOW, PEER, Request(api_keys.PRODUCE, 9, "benchmark", body, 0))
         assert len(subject.outbox) == 2
         subject.outbox.clear()
 
-    one = build([Record(0, NOW.wall_ms, None, b"v" * 1000)])
-    return both, size
+    return both, len(one)
 
 
 CASES = {
-    "produce 1 x 100 B": lambda: produce(1, 100),
-    "produce 1 x 1 KB": lambda: produce(1, 1000),
-    "produce 16 x 1 KB": lambda: produce(16, 1000),
-    "produce 1000 x 1 KB": lambda: produce(1000, 1000),
-    "produce 2600 x 100 B": lambda: produce(2600, 100),
-    "produce 1 KB to each of 16 partitions": lambda: produce(1, 1000, 16),
-    "fetch 16 KB": lambda: fetch(17_000, session=False),
-    "fetch 1 MB": lambda: fetch(1 << 20, session=False),
-    "fetch 16 KB in a session": lambda: fetch(17_000, session=True),
-    "fetch 16 KB of 16 partitions": lambda: fetch(17_000, session=False, partitions=16),
-    "waiting fetch and the record that wakes it": tail,
+    "produce-100b": ("produce 1 x 100 B", partial(produce, 1, 100)),
+    "produce-1kb": ("produce 1 x 1 KB", partial(produce, 1, 1000)),
+    "produce-16kb": ("produce 16 x 1 KB", partial(produce, 16, 1000)),
+    "produce-1mb": ("produce 1000 x 1 KB", partial(produce, 1000, 1000)),
+    "produce-small": ("produce 2600 x 100 B", partial(produce, 2600, 100)),
+    "produce-wide": ("produce 1 KB to each of 16 partitions", partial(produce, 1, 1000, 16)),
+    "fetch-16kb": ("fetch 16 KB", partial(fetch, 17_000, session=False)),
+    "fetch-1mb": ("fetch 1 MB", partial(fetch, 1 << 20, session=False)),
+    "fetch-session": ("fetch 16 KB in a session", partial(fetch, 17_000, session=True)),
+    "fetch-wide": ("fetch 16 KB of 16 partitions", partial(fetch, 17_000, session=False, partitions=16)),
+    "tail": ("waiting fetch and the record that wakes it", tail),
 }
 
 
-def run(name: str, seconds: float) -> None:
-    step, size = CASES[name]()
-    for _ in range(20):
-        step()
-    done, start = 0, time.process_time()
-    while (spent := time.process_time() - start) < seconds:
-        for _ in range(10):
-            step()
-        done += 10
-    print(f"{name:45} {done / spent:9,.0f}/s {done * size / spent / 1e6:9,.0f} MB/s {spent / done * 1e6:8.1f} us")
+def measure(case: Callable[[], tuple[Callable[[], object], int]], seconds: float) -> tuple[float, float, float]:
+    step, size = case()
+    calls_a_second(step, seconds / 10)  # the first requests create files and fill caches
+    rate = calls_a_second(step, seconds)
+    return rate, rate * size / 1e6, 1e6 / rate
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seconds", type=float, default=0.5, help="per case")
-    parser.add_argument("--only", default="", help="cases whose name contains this")
-    parser.add_argument("--profile", action="store_true", help="where the time goes, case by case")
+    parser = CommandLine("benchmarks.core_path", __doc__, rounds=1, seconds=0.5)
+    parser.add_argument("--profile", action="store_true", help="show where the time goes, once for each")
     options = parser.parse_args()
-    for name in (name for name in CASES if options.only in name):
-        run(name, options.seconds)
-        if options.profile:
-            step, _ = CASES[name]()
-            with cProfile.Profile() as profile:
-                for _ in range(3000):
-                    step()
-            pstats.Stats(profile).sort_stats("tottime").print_stats(18)
+    rows = [Row({name: title}, partial(measure, case)) for name, (title, case) in CASES.items()]
+    chosen = parser.choose(rows, options.only)
+    Table(options, ["requests/s", "MB/s", "µs"]).describe(chosen, options.seconds)
+    for row in chosen if options.profile else ():
+        step, _ = CASES[next(iter(row.titles))][1]()
+        profile(row, partial(calls_a_second, step, options.seconds))
 
 
 if __name__ == "__main__":

@@ -170,7 +170,8 @@ def consume(bootstrap: str, topic: str, *, count: int, settings: dict[str, str])
     if lib.rd_kafka_consume_start_queue(client.topic, 0, 0, queue):
         raise OSError("the consumer did not start")
     length = lib.rd_kafka_queue_length
-    deadline = time.perf_counter() + 60
+    asked = time.perf_counter()
+    deadline = asked + 60
     while not length(queue):
         time.sleep(0.0002)
         if time.perf_counter() > deadline:
@@ -186,4 +187,4 @@ def consume(bootstrap: str, topic: str, *, count: int, settings: dict[str, str])
     lib.rd_kafka_consume_stop(client.topic, 0)
     lib.rd_kafka_queue_destroy(queue)
     client.close()
-    return took * count / (got - first)
+    return took * count / (got - first) if got > first else began - asked  # few records can come all at once

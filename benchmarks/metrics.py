@@ -7,66 +7,68 @@ differ a little, so the brokers are started several times.
 
 from __future__ import annotations
 
-import argparse
 import random
-import statistics
-import tempfile
 import time
-from collections import defaultdict
+from collections.abc import Iterator
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
-from tautolog.experiments.systems.kafka import Tautolog
+from benchmarks.framework import CommandLine, Row, Table, positive, scratch
+from tautolog.experiments.systems.kafka import KafkaClient
+from tautolog.local.served import Served
 
-LOADS = {  # the size of a record, records in a batch, requests in flight, requests in one turn
-    "produce, 256 KB batches": (1000, 256, 4, 12),
-    "produce, 16 KB batches": (100, 160, 4, 60),
-    "one record a request, one at a time": (100, 1, 1, 100),
-    "one record a request, 100 in flight": (100, 1, 100, 400),
+LOADS = {  # the title, the size of a record, records in a batch, requests in flight, requests in one turn
+    "large": ("produce, 256 KB batches", 1000, 256, 4, 12),
+    "small": ("produce, 16 KB batches", 100, 160, 4, 60),
+    "single": ("one record a request, one at a time", 100, 1, 1, 100),
+    "pipelined": ("one record a request, 100 in flight", 100, 1, 100, 400),
 }
-TURNS = 30
+COLUMNS = ("µs a request", "with metrics, % more", "noise, %")
 
 
-class WithMetrics(Tautolog):
-    def _command(self) -> list[str]:
-        return [*super()._command(), "--metrics", "127.0.0.1:0"]
-
-
-def cpu_ns(broker: Tautolog) -> int:
+def cpu_ns(broker: Served) -> int:
     """The CPU time of all threads. Linux makes the id of this clock from the process id: see clock_getcpuclockid(3)."""
-    while Path(f"/proc/{broker.process.pid}/stat").read_text("ascii").rpartition(") ")[2][0] == "R":
+    while Path(f"/proc/{broker.pid}/stat").read_text("ascii").rpartition(") ")[2][0] == "R":
         time.sleep(0.001)  # the clock is exact only while the process waits
-    return time.clock_gettime_ns(~broker.process.pid << 3 | 2)
+    return time.clock_gettime_ns(~broker.pid << 3 | 2)
 
 
-def measure(brokers: list[Tautolog], times: dict[str, list[list[float]]]) -> None:
-    for number, (title, (size, together, ahead, requests)) in enumerate(LOADS.items()):
-        with ExitStack() as stack:
-            clients = [stack.enter_context(broker.connect(f"load-{number}", size, together)) for broker in brokers]
-            for client in clients:
-                client.produce(ahead, count=200 * together)  # a broker samples requests only after some time
-            for _ in range(TURNS):
-                turn = [0.0] * len(brokers)
-                for index in random.sample(range(len(brokers)), len(brokers)):
-                    before = cpu_ns(brokers[index])
-                    clients[index].produce(ahead, count=requests * together)
-                    turn[index] = (cpu_ns(brokers[index]) - before) / requests
-                times[title].append(turn)
+def measure(name: str, brokers: list[Served], rounds: int) -> Iterator[tuple[float, float, float]]:
+    """Yield the figures of each round. The second of the three brokers has metrics."""
+    _, size, together, ahead, requests = LOADS[name]
+    with ExitStack() as stack:
+        clients = [stack.enter_context(KafkaClient(broker.port, name, size, together)) for broker in brokers]
+        for client in clients:
+            client.produce(ahead, count=200 * together)  # a broker samples requests only after some time
+        for _ in range(rounds):
+            times = [0.0] * len(brokers)
+            for index in random.sample(range(len(brokers)), len(brokers)):
+                before = cpu_ns(brokers[index])
+                clients[index].produce(ahead, count=requests * together)
+                times[index] = (cpu_ns(brokers[index]) - before) / requests
+            plain, metered, other = times
+            yield plain / 1000, 100 * (2 * metered / (plain + other) - 1), 100 * (other / plain - 1)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.metrics", description=__doc__)
-    parser.add_argument("--starts", type=int, default=6, help="how often the brokers are started (default 6)")
-    times = defaultdict(list)
-    for _ in range(parser.parse_args().starts):
-        with tempfile.TemporaryDirectory(prefix="tautolog-bench-") as folder, ExitStack() as stack:
-            kinds = enumerate((Tautolog, WithMetrics, Tautolog))
-            measure([stack.enter_context(kind(Path(folder, str(number)))) for number, kind in kinds], times)
-    print(f"{'':38}{'µs a request':>14}{'with metrics':>14}{'noise':>8}")
-    for title, turns in times.items():
-        cost = statistics.median(2 * metered / (plain + other) for plain, metered, other in turns) - 1
-        noise = statistics.median(other / plain for plain, _, other in turns) - 1
-        print(f"{title:38}{statistics.median(turn[0] for turn in turns) / 1000:14.1f}{cost:+14.1%}{noise:+8.1%}")
+    parser = CommandLine("benchmarks.metrics", __doc__, rounds=30)
+    parser.add_argument("--starts", type=positive(int), default=6, help="how often the brokers are started (6)")
+    options = parser.parse_args()
+    rows = parser.choose([Row({name: load[0]}, partial(measure, name)) for name, load in LOADS.items()], options.only)
+    table = Table(options, COLUMNS)
+    figures = [[] for _ in rows]
+    for _ in range(options.starts):
+        with scratch() as folder, ExitStack() as stack:
+            brokers = [
+                stack.enter_context(Served(folder / str(n), fsync="never", arguments=("--log-level", "warning", *more)))
+                for n, more in enumerate([(), ("--metrics", "127.0.0.1:0"), ()])
+            ]
+            for row, found in zip(rows, figures, strict=True):
+                found.extend(row.measure(brokers, options.rounds))
+    for row, found in zip(rows, figures, strict=True):
+        ((name, title),) = row.titles.items()
+        table.add(name, title, dict(zip(COLUMNS, zip(*found, strict=True), strict=True)))
 
 
 if __name__ == "__main__":

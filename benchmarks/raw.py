@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tautolog.experiments.systems.client import Client
 from tautolog.experiments.systems.kafka import KafkaClient
 
 
@@ -25,8 +26,8 @@ def delete_topic(bootstrap: str, name: str) -> None:
         topic.delete()
 
 
-def latency(bootstrap: str, name: str, count: int) -> list[float]:
-    """Send `count` requests with one record of 100 bytes, one at a time. Return their times in ms, sorted."""
-    with Topic(bootstrap, name) as topic:
-        topic.produce(1, count=1)
-        return topic.latencies(count)
+def latency(client: Client, count: int) -> tuple[float, float]:
+    """Send `count` messages one at a time. Return the median and the 99th percentile of their times, in ms."""
+    client.produce(1, count=1)
+    times = client.latencies(max(1, count))
+    return times[len(times) // 2], times[len(times) * 99 // 100]

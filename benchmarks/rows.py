@@ -1,4 +1,4 @@
-"""The rows of the table. Each row is one load, which is the same for every broker with Kafka's protocol.
+"""The rows of `python -m benchmarks`. Each row is one load, which is the same for every broker with Kafka's protocol.
 
 Each load has its own topic, which is deleted afterwards. `seconds` is the length of the load. Topics that are only read
 are filled once for each broker.
@@ -8,31 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import statistics
 import time
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any
 
 from benchmarks import librdkafka, raw
+from benchmarks.framework import Row
 from tautolog.experiments.systems.kafka import KafkaSystem
 from tautolog.experiments.systems.system import System
 
 _names = itertools.count(1)
-
-
-class Row(NamedTuple):
-    """One load. `target` is the goal for the ratio to Apache Kafka: a minimum, or a maximum with `less_is_better`.
-
-    `most` is an absolute limit for Tautolog.
-    """
-
-    name: str
-    title: str
-    unit: str
-    measure: Callable[[System, float], float]
-    target: float | None = None
-    most: float | None = None
-    less_is_better: bool = False
 
 
 def _topic(peer: System) -> str:
@@ -80,23 +65,11 @@ def _direct(size: int, batch: int, unit: float) -> Callable[[System, float], flo
     return measure
 
 
-_series: dict[str, tuple[float, list[float]]] = {}
-
-
-def _latency(share: float) -> Callable[[System, float], float]:
-    """Both percentiles of a round come from one measurement, which the first of the two rows makes."""
-
-    def measure(peer: System, seconds: float) -> float:
-        made_for, times = _series.pop(peer.name, (share, []))
-        if made_for == share:
-            with peer.connect(f"bench-{next(_names)}") as client:
-                client.produce(1, count=1)
-                times = client.latencies(int(2000 * seconds))
-                client.delete()
-            _series[peer.name] = share, times
-        return times[int(len(times) * share)]
-
-    return measure
+def _latency(peer: System, seconds: float) -> tuple[float, float]:
+    with peer.connect(f"bench-{next(_names)}") as client:
+        percentiles = raw.latency(client, int(2000 * seconds))
+        client.delete()
+    return percentiles
 
 
 _filled: dict[tuple[str, int], tuple[str, int]] = {}
@@ -104,11 +77,13 @@ _FILL = {1000: 300_000, 100: 1_500_000}
 """Records of a topic that is read, for each second of the load."""
 
 
-def _consume(size: int, unit: float) -> Callable[[System, float], float]:
-    def measure(peer: System, seconds: float) -> float:
+def _consume(size: int, unit: float) -> Callable[[System, float], float | None]:
+    def measure(peer: System, seconds: float) -> float | None:
+        if not isinstance(peer, KafkaSystem):
+            return None
         found = _filled.get((peer.bootstrap, size))
         if found is None:
-            count = int(_FILL[size] * max(seconds, 0.5))
+            count = max(1000, int(_FILL[size] * seconds))
             found = _filled[peer.bootstrap, size] = _topic(peer), count
             settings = {"batch.size": "1000000", "batch.num.messages": "100000", "linger.ms": "5"}
             librdkafka.produce(
@@ -127,11 +102,13 @@ def fill(bootstrap: str) -> None:
     librdkafka.produce(bootstrap, "filled", size=1000, seconds=0, ahead=100_000, settings={}, count=100_000)
 
 
-def _aiokafka(peer: System, seconds: float) -> float:
+def _aiokafka(peer: System, seconds: float) -> float | None:
+    if not isinstance(peer, KafkaSystem):
+        return None
     topic = _topic(peer)
     rate = asyncio.run(_aiokafka_load(peer.bootstrap, topic, seconds))
     raw.delete_topic(peer.bootstrap, topic)
-    return rate
+    return rate / 1000
 
 
 async def _aiokafka_load(bootstrap: str, topic: str, seconds: float) -> float:
@@ -162,24 +139,18 @@ async def _aiokafka_load(bootstrap: str, topic: str, seconds: float) -> float:
 
 
 ROWS = [
-    Row("produce-1mb", "produce 1 KB records in 1 MB batches, acks=1", "MB/s", _produce(1000, 1_000_000, 1e-3), 1.2),
-    Row("produce-16kb", "produce 1 KB records in 16 KB batches", "MB/s", _produce(1000, 16_384, 1e-3), 3.0),
-    Row("produce-100b", "produce 100 B records, 256 KB batches", "M records/s", _produce(100, 262_144, 1e-6), 1.0),
+    Row({"produce-1mb": "produce 1 KB records in 1 MB batches, acks=1, MB/s"}, _produce(1000, 1_000_000, 1e-3)),
+    Row({"produce-16kb": "produce 1 KB records in 16 KB batches, MB/s"}, _produce(1000, 16_384, 1e-3)),
+    Row({"produce-100b": "produce 100 B records, 256 KB batches, M records/s"}, _produce(100, 262_144, 1e-6)),
     Row(
-        "single",
-        "one record a request, 100 requests in flight, acks=1",
-        "k requests/s",
+        {"single": "one record a request, 100 in flight, acks=1, k requests/s"},
         _produce(100, 1, 1e-3, in_flight="100", linger="0"),
-        3.0,
     ),
-    Row("single-raw", "the same from one raw socket", "k requests/s", _direct(100, 1, 1e-3)),
-    Row("latency-p50", "one at a time, acks=all, p50", "ms", _latency(0.5), 1.5, less_is_better=True),
-    Row("latency-p99", "one at a time, acks=all, p99", "ms", _latency(0.99), 1.0, less_is_better=True),
-    Row("consume-1kb", "consume 1 KB records", "MB/s", _consume(1000, 1e-3), 0.9),
-    Row("consume-100b", "consume 100 B records", "M records/s", _consume(100, 1e-6), 0.9),
-    Row("aiokafka", "aiokafka, acks=all", "k records/s", lambda p, s: _aiokafka(p, s) / 1000, 0.9),
+    Row({"single-raw": "the same from one raw socket, k requests/s"}, _direct(100, 1, 1e-3)),
+    Row(
+        {"latency-p50": "one at a time, acks=all, p50, ms", "latency-p99": "one at a time, acks=all, p99, ms"}, _latency
+    ),
+    Row({"consume-1kb": "consume 1 KB records, MB/s"}, _consume(1000, 1e-3)),
+    Row({"consume-100b": "consume 100 B records, M records/s"}, _consume(100, 1e-6)),
+    Row({"aiokafka": "aiokafka, acks=all, k records/s"}, _aiokafka),
 ]
-
-
-def median(values: list[float]) -> float:
-    return statistics.median(values)

@@ -7,14 +7,13 @@
 
 from __future__ import annotations
 
-import argparse
 import asyncio
-import sys
 import time
 from pathlib import Path
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
+from benchmarks.framework import OURS, CommandLine, Row, Table, positive
 from tautolog.testing.exploring import Explorer, cores
 from tautolog.testing.run import Settings
 from tautolog.testing.world import SimulatedWorld
@@ -68,16 +67,18 @@ def seeds(count: int) -> float:
     return count / (time.monotonic() - began)
 
 
-def main() -> int:
-    """Print both figures."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.simulated", description=__doc__)
-    parser.add_argument("--seconds", type=int, default=600, help="virtual seconds of the first row (default 600)")
-    parser.add_argument("--seeds", type=int, default=40, help="seeds of the second row (default 40)")
+def main() -> None:
+    parser = CommandLine("benchmarks.simulated", __doc__, rounds=1)
+    parser.add_argument("--seconds", type=positive(int), default=600, help="virtual seconds of the row speed (600)")
+    parser.add_argument("--seeds", type=positive(int), default=40, help="seeds of the row seeds (40)")
     options = parser.parse_args()
-    print(f"speed  {speed(options.seconds):8.0f} virtual seconds a second   (target 200)")
-    print(f"seeds  {seeds(options.seeds):8.1f} seeds a second on {cores()} processors   (target 4)")
-    return 0
+    rows = [
+        Row({"speed": "speed, virtual seconds a second"}, lambda: speed(options.seconds)),
+        Row({"seeds": f"seeds a second on {cores()} processors"}, lambda: seeds(options.seeds)),
+    ]
+    chosen = parser.choose(rows, options.only)
+    Table(options, [OURS]).describe(chosen)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -9,14 +9,13 @@ The figures are per second of CPU time.
 
 from __future__ import annotations
 
-import argparse
 import gc
-import sys
 import time
 from functools import partial
 
 from tests.support.sim_lab import Lab
 
+from benchmarks.framework import OURS, CommandLine, Row, Table, positive
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.sim.choices import Seeded
@@ -59,6 +58,7 @@ def idle_cluster(seconds: int) -> float:
 
 def seeds(profile: str, count: int) -> float:
     """Return the seeds per second of CPU time, with the check of their histories."""
+    gc.collect()  # the worlds of earlier rows
     began = time.process_time()
     for seed in range(count):
         result = run_seed(seed, PROFILES[profile])
@@ -66,18 +66,20 @@ def seeds(profile: str, count: int) -> float:
     return count / (time.process_time() - began)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.simulator", description=__doc__)
-    parser.add_argument("--seeds", type=int, default=100, help="seeds of each profile (default 100)")
-    parser.add_argument("--seconds", type=int, default=3000, help="virtual seconds of the idle rows (default 3000)")
+def main() -> None:
+    parser = CommandLine("benchmarks.simulator", __doc__, rounds=1)
+    parser.add_argument("--seeds", type=positive(int), default=100, help="seeds of each profile (100)")
+    parser.add_argument("--seconds", type=positive(int), default=3000, help="virtual seconds of the idle rows (3000)")
     options = parser.parse_args()
-    print(f"idle           {idle(options.seconds):8.0f} virtual seconds a second   (target 1000)")
-    print(f"idle cluster   {idle_cluster(options.seconds):8.0f} virtual seconds a second   (target 1000)")
-    gc.collect()
-    print(f"small          {seeds('small', options.seeds):8.1f} seeds a second             (target 20)")
-    print(f"small-cluster  {seeds('small-cluster', options.seeds):8.1f} seeds a second             (target 8)")
-    return 0
+    rows = [
+        Row({"idle": "idle, virtual seconds a second"}, partial(idle, options.seconds)),
+        Row({"idle-cluster": "idle cluster, virtual seconds a second"}, partial(idle_cluster, options.seconds)),
+        Row({"small": "small, seeds a second"}, partial(seeds, "small", options.seeds)),
+        Row({"small-cluster": "small-cluster, seeds a second"}, partial(seeds, "small-cluster", options.seeds)),
+    ]
+    chosen = parser.choose(rows, options.only)
+    Table(options, [OURS]).describe(chosen)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -11,15 +11,14 @@ simloom and simloop need Python 3.12 or newer. Neither of them simulates Kafka. 
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import importlib.util
 import os
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from benchmarks.framework import OURS, CommandLine, Row, Table, positive
 from tautolog.testing.exploring import Explorer
 from tautolog.testing.run import Settings
 
@@ -148,22 +147,25 @@ def measure(simulator: Callable[..., None], runs: int, count: int, *, cut: bool)
     return sum(os.times()[:4]) - sum(began[:4])
 
 
-def main() -> int:
-    """Print a row for each simulator."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.simulators", description=__doc__)
-    parser.add_argument("--seconds", type=int, default=600, help="virtual seconds of the column speed (default 600)")
-    parser.add_argument("--seeds", type=int, default=50, help="runs of the column seeds (default 50)")
+def main() -> None:
+    parser = CommandLine("benchmarks.simulators", __doc__, rounds=1)
+    parser.add_argument("--seconds", type=positive(int), default=600, help="virtual seconds of the row speed (600)")
+    parser.add_argument("--seeds", type=positive(int), default=50, help="runs of the row seeds (50)")
     options = parser.parse_args()
-    print(f"{'':10}{'speed':>10}{'seeds':>10}")
-    for simulator in (tautolog, simloom, simloop):
-        if importlib.util.find_spec(simulator.__name__) is None:
-            print(f"{simulator.__name__:10}not installed; it needs Python 3.12 or newer")
-            continue
-        speed = options.seconds / measure(simulator, 1, options.seconds, cut=False)
-        seeds = options.seeds / measure(simulator, options.seeds, RUN_SECONDS, cut=True)
-        print(f"{simulator.__name__:10}{speed:10.0f}{seeds:10.1f}", flush=True)
-    return 0
+    seconds, seeds = options.seconds, options.seeds
+    rows = [
+        Row({"speed": "speed, virtual seconds a second"}, lambda one: seconds / measure(one, 1, seconds, cut=False)),
+        Row({"seeds": "seeds a second"}, lambda one: seeds / measure(one, seeds, RUN_SECONDS, cut=True)),
+    ]
+    chosen = parser.choose(rows, options.only)
+    simulators = {OURS: tautolog}
+    for peer in (simloom, simloop):
+        if importlib.util.find_spec(peer.__name__) is None:
+            print(f"without {peer.__name__}: it is not installed, and needs Python 3.12 or newer")
+        else:
+            simulators[peer.__name__] = peer
+    Table(options, list(simulators), ["simloom", "simloop"]).compare(chosen, simulators)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

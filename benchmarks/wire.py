@@ -1,16 +1,13 @@
-"""Compares the codec with kio and kafka-python: the same bytes, in turn, with medians.
+"""Compares the codec with kio and kafka-python on the same bytes: `python -m benchmarks.wire [--only ROW…]`.
 
-    .venv/bin/python benchmarks/wire.py
-
-Each line is one message in one version, without its header, because the other libraries split frames in different ways.
-The last columns say how many times faster Tautolog is.
+Each line is one message in one version, without its header, because the libraries split frames in different ways.
 """
 
 import io
-import statistics
-import time
 import warnings
+from functools import partial
 
+from benchmarks.framework import OURS, CommandLine, Row, Table, calls_a_second
 from tautolog.core.messages.fetch import (
     FetchableTopicResponse,
     FetchPartition,
@@ -35,8 +32,7 @@ from tautolog.core.messages.produce import (
 )
 from tautolog.wire import codec
 
-ROUNDS = 7
-SECONDS = 0.06
+VERBS = ("decode", "encode")
 
 
 def messages():
@@ -105,30 +101,26 @@ def kafka_python(key, version, kind, encoded):
     return lambda: cls.decode(encoded, version=version), lambda: value.encode(version=version)
 
 
-def microseconds(call):
-    """Return the average time of one call in one round."""
-    count, spent = 0, 0.0
-    begin = time.perf_counter()
-    while spent < SECONDS:
-        for _ in range(20):
-            call()
-        count += 20
-        spent = time.perf_counter() - begin
-    return spent / count * 1e6
+def microseconds(verb, sample, library, seconds):
+    """Return the CPU time of one call."""
+    return 1e6 / calls_a_second(library(*sample)[VERBS.index(verb)], seconds)
+
+
+def rows():
+    for name, key, version, kind, message in messages():
+        load = codec.request_codec if kind == "request" else codec.response_codec
+        sample = key, version, kind, b"".join(load(key, version).write(message, bytearray()))
+        for verb in VERBS:
+            titles = {f"{verb}-{key}-{kind}-{version}": f"{verb} {name}, {kind} {version}, µs"}
+            yield Row(titles, partial(microseconds, verb, sample))
 
 
 def main():
-    """Print the table."""
-    print(f"{'microseconds a message':44}{'ours':>9}{'kio':>9}{'kafka-python':>14}   ours is faster by")
-    for name, key, version, kind, message in messages():
-        load = codec.request_codec if kind == "request" else codec.response_codec
-        encoded = b"".join(load(key, version).write(message, bytearray()))
-        peers = [peer(key, version, kind, encoded) for peer in (ours, kio, kafka_python)]
-        for index, verb in enumerate(("decode", "encode")):
-            rounds = [[microseconds(peer[index]) for peer in peers] for _ in range(ROUNDS)]
-            mine, native, python = (statistics.median(column) for column in zip(*rounds, strict=True))
-            title = f"{verb} {name}, {kind} {version}"
-            print(f"{title:44}{mine:9.2f}{native:9.2f}{python:14.2f}   {native / mine:4.1f}x {python / mine:5.1f}x")
+    parser = CommandLine("benchmarks.wire", __doc__, rounds=7, seconds=0.06)
+    options = parser.parse_args()
+    chosen = parser.choose(list(rows()), options.only)
+    libraries = {OURS: ours, "kio": kio, "kafka-python": kafka_python}
+    Table(options, list(libraries), ["kio", "kafka-python"]).compare(chosen, libraries, options.seconds)
 
 
 if __name__ == "__main__":

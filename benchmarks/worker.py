@@ -7,21 +7,19 @@ influence the CPU time less.
 
 from __future__ import annotations
 
-import argparse
 import asyncio
-import cProfile
-import statistics
 import tempfile
 import time
 from collections.abc import Callable, Coroutine
+from functools import partial
 from importlib.util import find_spec
-from pathlib import Path
 from typing import Any
 
 import uvloop
 from aiokafka import AIOKafkaConsumer
 
-from tautolog.experiments.systems.kafka import Tautolog
+from benchmarks.framework import CommandLine, Row, Table, positive, profile, scratch
+from tautolog.local.served import Served
 from tautolog.worker import Worker
 
 PARTITIONS, KEYS = 4, 1000
@@ -107,49 +105,34 @@ def faststream(bootstrap: str, topic: str, group: str, messages: int) -> Corouti
     return measure()
 
 
-def loads(redis: str | None) -> dict[str, Callable[..., Coroutine[Any, Any, Speed]]]:
-    """Return all loads by name."""
+def rows(redis: str | None) -> list[Row]:
     stores = {"SQLite": "sqlite:///{folder}/worker.sqlite", **({"Redis": redis} if redis else {})}
-    found: dict[str, Callable[..., Coroutine[Any, Any, Speed]]] = {"aiokafka alone": bare}
+    found = [Row({"aiokafka": "aiokafka alone"}, partial(run, bare))]
     if find_spec("faststream"):
-        found["single handler, FastStream"] = faststream
+        found.append(Row({"faststream": "single handler, FastStream"}, partial(run, faststream)))
     for name, url in stores.items():
-        found[f"single handler, {name}"] = ours(url)
-        found[f"batches of 500, {name}"] = ours(url, 500)
+        found.append(Row({f"single-{name.lower()}": f"single handler, {name}"}, partial(run, ours(url))))
+        found.append(Row({f"batches-{name.lower()}": f"batches of 500, {name}"}, partial(run, ours(url, 500))))
     return found
 
 
+def run(load: Callable[..., Coroutine[Any, Any, Speed]], bootstrap: str, messages: int) -> Speed:
+    """Read all messages with a new group. A Redis keeps the groups of earlier runs."""
+    return uvloop.run(load(bootstrap, "bench", f"bench-{time.time_ns()}", messages))
+
+
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.worker", description=__doc__)
-    parser.add_argument("--messages", type=int, default=300_000)
-    parser.add_argument("--rounds", type=int, default=3)
+    parser = CommandLine("benchmarks.worker", __doc__)
+    parser.add_argument("--messages", type=positive(int), default=300_000, help="of each load (300000)")
     parser.add_argument("--redis", metavar="URL", help="a Redis to compare with, such as redis://127.0.0.1:6379/9")
-    parser.add_argument("--only", default="", metavar="TEXT", help="those whose name has this text")
     parser.add_argument("--profile", action="store_true", help="show where the time goes, once for each")
     options = parser.parse_args()
-    figures: dict[str, list[Speed]] = {}
-    with tempfile.TemporaryDirectory() as folder:
-        broker = Tautolog(Path(folder))
-        broker.start()
-        try:
-            fill(broker.bootstrap, options.messages)
-            for turn in range(options.rounds):
-                for name, load in loads(options.redis).items():
-                    if options.only in name:
-                        story = load(broker.bootstrap, "bench", f"{name.replace(' ', '-')}-{turn}", options.messages)
-                        figures.setdefault(name, []).append(uvloop.run(story))
-            for name, load in loads(options.redis).items() if options.profile else ():
-                if options.only in name:
-                    profile = cProfile.Profile()
-                    profile.runcall(uvloop.run, load(broker.bootstrap, "bench", f"profile {name}", options.messages))
-                    print(f"\n{name}")
-                    profile.print_stats("tottime")
-        finally:
-            broker.stop()
-    print(f"{'messages a second':32} {'real':>10} {'processor':>10}")
-    for name, speeds in figures.items():
-        real, busy = (statistics.median(column) for column in zip(*speeds, strict=True))
-        print(f"{name:32} {real:10,.0f} {busy:10,.0f}")
+    chosen = parser.choose(rows(options.redis), options.only)
+    with scratch() as folder, Served(folder, {"group.initial.rebalance.delay.ms": 0}, fsync="never") as broker:
+        fill(broker.bootstrap, options.messages)
+        Table(options, ["messages/s", "per CPU second"]).describe(chosen, broker.bootstrap, options.messages)
+        for row in chosen if options.profile else ():
+            profile(row, partial(row.measure, broker.bootstrap, options.messages))
 
 
 def fill(bootstrap: str, messages: int) -> None:

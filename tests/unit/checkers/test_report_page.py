@@ -4,7 +4,7 @@ import json
 import re
 
 import pytest
-from benchmarks.checkers import write_kafka
+from benchmarks.histories import write_kafka
 
 from support.browser import in_browser
 from tautolog_checkers import check_history

@@ -1,0 +1,78 @@
+"""Each benchmark runs at a tiny size. The tests look at which figures there are, not at how good they are."""
+
+import json
+import math
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from support.served import TIMEOUT_S
+
+ROOT = Path(__file__).parents[3]
+TABLES = {  # the arguments, and the number of lines
+    "benchmarks": ("--seconds 0.02 --without apachekafka redis nats rabbitmq", 14),
+    "benchmarks.checkers": ("--scale 0.002 --only cas-worst queue log-memory log-file kafka-memory edn", 6),
+    "benchmarks.cluster": ("--seconds 0.05 --without-kafka --only produce-16kb latency-p50 transactions", 6),
+    "benchmarks.core_path": ("--seconds 0.001 --profile", 11),
+    "benchmarks.metrics": ("--starts 1 --only small pipelined", 2),
+    "benchmarks.model": ("--only explore-2 conform-idempotence prove-idempotence", 4),
+    "benchmarks.simulated": ("--seconds 3 --seeds 1", 2),
+    "benchmarks.simulator": ("--seconds 5 --seeds 1", 4),
+    "benchmarks.simulators": ("--seconds 5 --seeds 1", 2),
+    "benchmarks.wire": ("--seconds 0.0001", 18),
+    "benchmarks.worker": ("--messages 200 --only aiokafka SQLite", 3),
+}
+GATES = {  # they have goals and an exit code instead of a table of rounds
+    "benchmarks.growth": ("connections --size 20", "connections"),
+    "benchmarks.injected_bugs": ("accepts_every_producer_sequence --minutes 0.001", "of 1 bugs found"),
+}
+
+
+def run(module, *arguments):
+    command = [sys.executable, "-m", module, *arguments]
+    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=2 * TIMEOUT_S, check=False)
+
+
+def assert_table(module, arguments, lines, folder):
+    done = run(module, *arguments.split(), "--rounds", "1", "--json", folder / "figures.json")
+    assert done.returncode == 0, done.stderr
+    figures = json.loads((folder / "figures.json").read_text())["figures"]
+    assert len(figures) == lines, done.stdout
+    for name, columns in figures.items():
+        assert columns, name
+        assert all(math.isfinite(figure) for (figure,) in columns.values()), name
+
+
+@pytest.mark.parametrize("module", TABLES)
+def test_benchmark_measures_its_rows(module, tmp_path):
+    assert_table(module, *TABLES[module], tmp_path)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("module", "arguments", "lines"),
+    [
+        ("benchmarks.cluster", "--seconds 0.05 --without-kafka", 17),
+        ("benchmarks.checkers", "--scale 0.002 --only CAS same queue log-memory log-file Kafka edn", 11),
+        ("benchmarks.worker", "--messages 200 --only faststream --profile", 1),
+    ],
+)
+def test_benchmark_measures_its_slow_rows(module, arguments, lines, tmp_path, monkeypatch):
+    monkeypatch.delenv("TAUTOLOG_HISTORIES", raising=False)
+    assert_table(module, arguments, lines, tmp_path)
+
+
+@pytest.mark.parametrize("module", GATES)
+def test_gate_reaches_its_verdict(module):
+    arguments, words = GATES[module]
+    done = run(module, *arguments.split())
+    assert done.returncode in {0, 1}  # the verdict depends on the speed of the machine
+    assert "Traceback" not in done.stderr
+    assert words in done.stdout
+
+
+def test_no_benchmark_lacks_a_smoke_test():
+    programs = [path for path in ROOT.glob("benchmarks/*.py") if '__name__ == "__main__"' in path.read_text("utf-8")]
+    assert {f"benchmarks.{path.stem}".removesuffix(".__main__") for path in programs} == {*TABLES, *GATES}
