@@ -9,28 +9,54 @@ INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --co
 # An empty value means that Python keeps compiled files. Without them, each process of the tests needs a second more to start.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: run test check nightly bench docs format update clean
+# `make nightly-PART` runs one part. Together they need many hours of processor time, so CI runs them side by side.
+NIGHTLY_TESTS := real properties models campaign core worker
+NIGHTLY := $(addprefix nightly-,$(NIGHTLY_TESTS) bugs lowest kafka)
+
+.PHONY: run test test-slow check nightly $(NIGHTLY) bench docs format update clean
 
 run: $(READY)
 	@$(BIN)/tautolog demo
 
-# Tests with real processes depend on the load of the machine. A failed test runs once more, and the report lists it.
+# Three processes suit two cores, because tests with real brokers wait much of the time.
+PYTEST := $(BIN)/python -m pytest -n 3 --dist worksteal -rfER
+
 test: $(READY)
-	@$(BIN)/python -m pytest -n 3 --dist worksteal -m "not nightly" --reruns 1 -rfER
+	@$(PYTEST) -m "not slow and not nightly"
+
+test-slow: $(READY)
+	@$(PYTEST) -m "slow and not nightly"
 
 check: $(READY)
 	@$(BIN)/ruff check .
 	@$(BIN)/ruff format --check .
 	@$(BIN)/mypy
 	@$(BIN)/lint-imports --no-cache
+	@if command -v actionlint >/dev/null; then actionlint; else echo "actionlint is not installed: .github/ was not checked"; fi
 
-nightly: $(READY)
+nightly: $(NIGHTLY)
+
+nightly-real: FOLDERS := tests/interop tests/conformance
+nightly-properties: FOLDERS := tests/properties
+nightly-models: FOLDERS := tests/unit
+nightly-campaign: FOLDERS := $(filter-out %/core %/worker %/testing,$(wildcard tests/simulation/*))
+nightly-core: FOLDERS := tests/simulation/core
+nightly-worker: FOLDERS := tests/simulation/worker tests/simulation/testing
+
+$(addprefix nightly-,$(NIGHTLY_TESTS)): $(READY)
 	@$(INSTALL) --group nightly
-	@HYPOTHESIS_PROFILE=nightly $(BIN)/python -m pytest -n 2 --dist worksteal --timeout 7200
-	@cd tests && ../$(BIN)/python -m conformance.runner record
+	@HYPOTHESIS_PROFILE=nightly $(PYTEST) -n auto --timeout 14400 $(FOLDERS)
+
+nightly-bugs: $(READY)
 	@$(BIN)/python -m benchmarks.injected_bugs --shrink
+
+nightly-lowest: $(READY)
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check uv
 	@$(BIN)/python tests/lowest_versions.py
+
+# A real Apache Kafka answers all conversations again. `git diff` then shows where it differs from the recordings.
+nightly-kafka: $(READY)
+	@cd tests && ../$(BIN)/python -m conformance.runner record
 
 bench: $(READY)
 	@$(INSTALL) --group peers

@@ -3,6 +3,7 @@
 import gc
 import itertools
 import os
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -12,15 +13,25 @@ from tautolog.local.served import Served
 
 collect_ignore_glob = ["support/*", "conformance/conversations/*", "conformance/[!t]*.py", "conformance/talk.py"]
 
-os.environ["TAUTOLOG_STOP_ON_BUG"] = (
-    "1"  # for the brokers that tests start: no test may pass over a contained exception
-)
+# For the brokers that tests start: no test may pass over a contained exception.
+os.environ["TAUTOLOG_STOP_ON_BUG"] = "1"
 
 settings.register_profile(
     "default", derandomize=True, max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.register_profile("nightly", max_examples=5000, deadline=None, suppress_health_check=list(HealthCheck))
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "default"))
+
+
+def pytest_collection_modifyitems(items):
+    """A failed test with real processes runs once more, because it depends on the load of the machine. The report lists it.
+
+    All other tests are deterministic, so a failure that does not repeat is a defect, too.
+    """
+    real = [Path(__file__).parent / name for name in ("interop", "conformance")]
+    for item in items:
+        if any(item.path.is_relative_to(folder) for folder in real):
+            item.add_marker(pytest.mark.flaky(reruns=1))
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -1,6 +1,6 @@
 """Installs the lowest versions that pyproject.toml allows, and runs the tests that use these libraries.
 
-`python tests/lowest_versions.py [FOLDER]` needs uv. `make nightly` runs it. The tools of the tests have their newest versions.
+`python tests/lowest_versions.py [FOLDER]` needs uv. `make nightly-lowest` runs it. The tools of the tests have their newest versions.
 """
 
 import subprocess
@@ -33,7 +33,7 @@ def main(folder):
 
     uv, python, pins = (sys.executable, "-m", "uv", "--quiet"), folder / "bin" / "python", folder / "lowest.txt"
     install = (*uv, "pip", "install", "--python", python)
-    pytest = (python, "-m", "pytest", "-m", "not nightly", "--reruns", "1", "-rfE")
+    pytest = (python, "-m", "pytest", "-m", "not nightly", "-rfER")
     run(*uv, "venv", "--clear", "--python", sys.executable, folder)
     extras = [f"--extra={name}" for name in EXTRAS.split(",")]
     run(*uv, "pip", "compile", "pyproject.toml", *extras, "--python", python, "--resolution=lowest-direct", "-o", pins)
