@@ -349,13 +349,17 @@ class Run:
         ]
         brokers = [process.node for process in self.participants.brokers if process.node is not None]
         waiting = []
-        for place in self.shared.partitions() if copiers else ():
+        for partition in self.shared.partitions() if copiers else ():
             end = max(
-                replica.high_watermark for broker in brokers if (replica := broker.replicas.get(*place)) is not None
+                replica.high_watermark for broker in brokers if (replica := broker.replicas.get(*partition)) is not None
             )
-            at = [copier.client.positions[place].next_offset for copier in copiers if place in copier.client.positions]
-            if place[0] == COPIED and max(at, default=-1) < end:
-                waiting.append(f"{place[0]}-{place[1]}: not copied up to {end}")
+            at = [
+                copier.client.positions[partition].next_offset
+                for copier in copiers
+                if partition in copier.client.positions
+            ]
+            if partition[0] == COPIED and max(at, default=-1) < end:
+                waiting.append(f"{partition[0]}-{partition[1]}: not copied up to {end}")
         return waiting + ["a copying transaction is open" for copier in copiers if copier.copies]
 
     def _timed_out(self) -> list[str]:
@@ -372,17 +376,17 @@ class Run:
         for process in self.participants.members:
             groups.setdefault(process.node.group, []).append(process.node)
         for group, members in groups.items():
-            for place in [place for place in self.shared.partitions() if place[0] in members[0].topics]:
-                holders = [member for member in members if place in member.client.positions]
-                name = f"{group} at {place[0]}-{place[1]}"
+            for partition in [partition for partition in self.shared.partitions() if partition[0] in members[0].topics]:
+                holders = [member for member in members if partition in member.client.positions]
+                name = f"{group} at {partition[0]}-{partition[1]}"
                 if len(holders) != 1:
                     waiting.append(f"{name}: held by {len(holders)} members")
                     continue
-                at, end = holders[0].client.positions[place].next_offset, self.shared.ends.get(place, -1)
+                at, end = holders[0].client.positions[partition].next_offset, self.shared.ends.get(partition, -1)
                 if at < end:  # it may be larger: a send that had timed out can arrive after the final read has begun
                     waiting.append(f"{name}: at {at} of {end}")
-                elif at and self.shared.committed.get((group, place)) != at:
-                    waiting.append(f"{name}: at {at}, {self.shared.committed.get((group, place))} committed")
+                elif at and self.shared.committed.get((group, partition)) != at:
+                    waiting.append(f"{name}: at {at}, {self.shared.committed.get((group, partition))} committed")
         return waiting
 
     # verdict

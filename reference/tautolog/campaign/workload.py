@@ -26,6 +26,7 @@ from tautolog.campaign.applications import (
 from tautolog.campaign.profiles import Profile
 from tautolog.campaign.transactional import CopyingApplication, TransactionApplication, TransactionHabits
 from tautolog.core.broker import Broker
+from tautolog.core.messages import api_keys
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
@@ -38,9 +39,37 @@ from tautolog.sim.clients.transactions import TransactionalProducer
 from tautolog.sim.cluster import Cluster
 from tautolog.sim.world import World
 
-_REQUESTS: Final = (0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19, 20, 21, 22, 23, 37, 42, 44)
+_REQUESTS: Final = (
+    api_keys.PRODUCE,
+    api_keys.FETCH,
+    api_keys.LIST_OFFSETS,
+    api_keys.METADATA,
+    api_keys.OFFSET_COMMIT,
+    api_keys.OFFSET_FETCH,
+    api_keys.FIND_COORDINATOR,
+    api_keys.JOIN_GROUP,
+    api_keys.HEARTBEAT,
+    api_keys.LEAVE_GROUP,
+    api_keys.SYNC_GROUP,
+    api_keys.DESCRIBE_GROUPS,
+    api_keys.LIST_GROUPS,
+    api_keys.API_VERSIONS,
+    api_keys.CREATE_TOPICS,
+    api_keys.DELETE_TOPICS,
+    api_keys.DELETE_RECORDS,
+    api_keys.INIT_PRODUCER_ID,
+    api_keys.OFFSET_FOR_LEADER_EPOCH,
+    api_keys.CREATE_PARTITIONS,
+    api_keys.DELETE_GROUPS,
+    api_keys.INCREMENTAL_ALTER_CONFIGS,
+)
 """Requests that a client may know only in an older version. A longer list changes the random numbers of saved plans."""
-_TRANSACTIONAL_REQUESTS: Final = (24, 25, 26, 28)
+_TRANSACTIONAL_REQUESTS: Final = (
+    api_keys.ADD_PARTITIONS_TO_TXN,
+    api_keys.ADD_OFFSETS_TO_TXN,
+    api_keys.END_TXN,
+    api_keys.TXN_OFFSET_COMMIT,
+)
 
 Make = Callable[[ClientProcess], Any]
 

@@ -61,9 +61,9 @@ class Writer(Producer):
         """Send the messages that are due, and schedule the next call."""
         for _ in range(self.rate * TICK_MS // 1000):
             self._count += 1
-            place = partition_of(self._count, self._settings)
-            self.sent[place] += 1
-            self.send(self.now, TOPIC, b"x", partition=place)
+            partition = partition_of(self._count, self._settings)
+            self.sent[partition] += 1
+            self.send(self.now, TOPIC, b"x", partition=partition)
         self.take()
         self.after(TICK_MS, self.write)
 
@@ -123,7 +123,7 @@ class Group:
 
     def all_done(self) -> int:
         """Return the number of finished messages."""
-        return sum(map(self.done, {place for worker in self.started for place in worker.done}))
+        return sum(map(self.done, {partition for worker in self.started for partition in worker.done}))
 
 
 def measure(seed: int, settings: Settings) -> Row:
@@ -145,7 +145,7 @@ def measure(seed: int, settings: Settings) -> Row:
                 done = group.all_done()
                 cluster.world.run_for(TICK_MS)
                 paused_ms += TICK_MS * (group.all_done() == done and second > BEGIN_S)
-            waiting = [sent - group.done(place) for place, sent in enumerate(writer.sent)]
+            waiting = [sent - group.done(partition) for partition, sent in enumerate(writer.sent)]
             lags.append(sum(waiting))
             if settings[WORKERS] == SCALED and second % LOOK_S == 0:
                 arrived = [(now - then) / LOOK_S for now, then in zip(writer.sent, before, strict=True)]

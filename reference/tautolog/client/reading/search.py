@@ -141,15 +141,19 @@ class Search:
         kind, value = query.start
         at_time = partitions.offsets(link, leaders, max(0, value)) if kind == "time" else starts
         scans = {}
-        for place, leader in leaders.items():
-            index = place[1]
-            if place not in starts or place not in ends or place not in at_time:
+        for partition, leader in leaders.items():
+            index = partition[1]
+            if partition not in starts or partition not in ends or partition not in at_time:
                 self._problems[f"partition {index} is left out, because its leader does not answer"] = None
                 continue
-            end = ends[place]
-            first = {"offset": value, "tail": end - value, "time": end if at_time[place] < 0 else at_time[place]}
+            end = ends[partition]
+            first = {
+                "offset": value,
+                "tail": end - value,
+                "time": end if at_time[partition] < 0 else at_time[partition],
+            }
             low, high = (first.get(kind, 0), end) if query.left is None else query.left.get(index, (0, 0))
-            low, high = max(low, starts[place]), min(high, end)
+            low, high = max(low, starts[partition]), min(high, end)
             if low < high:
                 scans[index] = _Scan(index, leader, low, high)
         return scans

@@ -47,10 +47,10 @@ def answer_each(
     wanted = once(body.topics, *_LEVELS) if body.group_id else []
     first = {(topic.topic_id, part.partition): part for topic in wanted for part in topic.partitions}
     refused = {
-        place: "The request has different entries for this partition."
+        partition: "The request has different entries for this partition."
         for topic in (body.topics if wanted else ())
         for part in topic.partitions
-        if first[place := (topic.topic_id, part.partition)] != part
+        if first[partition := (topic.topic_id, part.partition)] != part
     }
     if len(first) > MOST_PARTITIONS:
         refused = dict.fromkeys(first, f"The request has more than {MOST_PARTITIONS} partitions.")

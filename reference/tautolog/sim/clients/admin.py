@@ -17,6 +17,17 @@ from tautolog.core.messages.alter_partition_reassignments import (
     ReassignablePartition,
     ReassignableTopic,
 )
+from tautolog.core.messages.api_keys import (
+    ALTER_PARTITION_REASSIGNMENTS,
+    CREATE_PARTITIONS,
+    CREATE_TOPICS,
+    DELETE_GROUPS,
+    DELETE_RECORDS,
+    DELETE_TOPICS,
+    INCREMENTAL_ALTER_CONFIGS,
+    LIST_OFFSETS,
+    METADATA,
+)
 from tautolog.core.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tautolog.core.messages.delete_groups import DeleteGroupsRequest
@@ -34,8 +45,6 @@ from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.link import Address, Build, Failure, Outcome
 
-LIST_OFFSETS, METADATA, CREATE_TOPICS, DELETE_TOPICS, DELETE_RECORDS = 2, 3, 19, 20, 21
-CREATE_PARTITIONS, DELETE_GROUPS, ALTER_CONFIGS, REASSIGN = 37, 42, 44, 45
 TOPIC: Final = 2
 """The resource type of topics in config requests."""
 SET, DELETE = 0, 1
@@ -122,7 +131,7 @@ class Admin(ClusterClient):
         def read(answer: Any) -> tuple[int, Any]:
             return answer.error_code or answer.responses[0].partitions[0].error_code, None
 
-        return self._ask(now, "reassign", REASSIGN, lambda _: body, read)
+        return self._ask(now, "reassign", ALTER_PARTITION_REASSIGNMENTS, lambda _: body, read)
 
     def describe_topic(self, now: Instant, name: str) -> int:
         """Describe a topic. The answer is a `Description`."""
@@ -139,7 +148,11 @@ class Admin(ClusterClient):
         entries = [AlterableConfig(key, DELETE if value is None else SET, value) for key, value in configs.items()]
         body = IncrementalAlterConfigsRequest([AlterConfigsResource(resource, name, entries)])
         return self._ask(
-            now, "alter_config", ALTER_CONFIGS, lambda _: body, lambda it: (it.responses[0].error_code, None)
+            now,
+            "alter_config",
+            INCREMENTAL_ALTER_CONFIGS,
+            lambda _: body,
+            lambda it: (it.responses[0].error_code, None),
         )
 
     # offsets and groups

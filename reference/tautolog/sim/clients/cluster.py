@@ -10,12 +10,12 @@ from collections.abc import Mapping, Sequence
 from typing import ClassVar, Final
 
 from tautolog.core.messages._base import ZERO_UUID, Message
+from tautolog.core.messages.api_keys import METADATA
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from tautolog.core.ports import Chance
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.link import Address, ClientNode, Outcome
 
-METADATA: Final = 3
 MAX_AGE_MS: Final = 300_000
 """The client renews metadata that is older, as with Kafka's metadata.max.age.ms."""
 

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
@@ -26,7 +27,7 @@ class ConsumerMembership(Membership):
     """One member. `generation` is its member epoch."""
 
     numbered = False
-    key = 68
+    key = api_keys.CONSUMER_GROUP_HEARTBEAT
     """The API key of the heartbeat."""
     _given: Any = None
     """An assignment that `poll` must take over."""

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Buffer, Message
+from tautolog.core.messages.api_keys import FETCH
 from tautolog.core.messages.fetch import (
     AbortedTransaction,
     FetchPartition,
@@ -28,7 +29,6 @@ from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.link import Address, Outcome
 
-FETCH: Final = 1
 _LAST_SESSION_EPOCH: Final = 2_147_483_647
 _RETRY_MS: Final = 100
 

@@ -17,6 +17,7 @@ from typing import Final, Protocol
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
+from tautolog.core.messages.api_keys import FIND_COORDINATOR, HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, SYNC_GROUP
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from tautolog.core.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
@@ -35,7 +36,6 @@ from tautolog.sim.clients.protocol import (
     write_subscription,
 )
 
-FIND_COORDINATOR, JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP = 10, 11, 12, 13, 14
 JOIN_GRACE_MS: Final = 5000
 """The timeout of a JoinGroup request is the rebalance timeout and this time, as in Kafka's consumer."""
 

@@ -11,54 +11,32 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, TypeAlias, cast
 
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages._base import Message
+from tautolog.core.messages.api_keys import API_VERSIONS
 from tautolog.core.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tautolog.core.node import Reply, Request, Send
 from tautolog.core.ports import Chance, Instant
 from tautolog.core.timers import Timer, Timers
 
-API_VERSIONS: Final = 18
-UNSUPPORTED_VERSION: Final = 35
-WAIT_FOR_MEMBERS: Final = (11, 14)
+WAIT_FOR_MEMBERS: Final = (api_keys.JOIN_GROUP, api_keys.SYNC_GROUP)
 """The answers to JoinGroup and SyncGroup wait for the other members. Later requests on the connection wait, too."""
 SETUP_TIMEOUT_MS: Final = 10_000
 """The timeout for the answer to ApiVersions on a new connection, as Kafka's socket.connection.setup.timeout.ms."""
 
-SPOKEN: Final[Mapping[int, tuple[int, int]]] = {
-    0: (3, 13),  # Produce
-    1: (4, 18),  # Fetch
-    2: (1, 11),  # ListOffsets
-    3: (1, 13),  # Metadata
-    8: (2, 10),  # OffsetCommit
-    9: (1, 10),  # OffsetFetch
-    10: (0, 6),  # FindCoordinator
-    11: (0, 9),  # JoinGroup
-    12: (0, 4),  # Heartbeat
-    13: (0, 5),  # LeaveGroup
-    14: (0, 5),  # SyncGroup
-    15: (0, 6),  # DescribeGroups
-    16: (0, 5),  # ListGroups
-    18: (0, 4),  # ApiVersions
-    19: (2, 7),  # CreateTopics
-    20: (1, 6),  # DeleteTopics
-    21: (0, 2),  # DeleteRecords
-    22: (0, 5),  # InitProducerId
-    23: (2, 4),  # OffsetForLeaderEpoch
-    24: (0, 3),  # AddPartitionsToTxn
-    25: (0, 4),  # AddOffsetsToTxn
-    26: (0, 5),  # EndTxn
-    28: (0, 5),  # TxnOffsetCommit
-    37: (0, 3),  # CreatePartitions
-    42: (0, 2),  # DeleteGroups
-    44: (0, 1),  # IncrementalAlterConfigs
-    45: (0, 1),  # AlterPartitionReassignments
-    68: (1, 1),  # ConsumerGroupHeartbeat: from version 1 the client chooses its member id
-    76: (1, 1),  # ShareGroupHeartbeat
-    78: (2, 2),  # ShareFetch
-    79: (2, 2),  # ShareAcknowledge
-    88: (0, 1),  # StreamsGroupHeartbeat
+SPOKEN: Final[Mapping[int, tuple[int, int]]] = api_keys.VERSIONS | {
+    api_keys.METADATA: (1, 13),
+    api_keys.API_VERSIONS: (0, 4),
+    api_keys.INIT_PRODUCER_ID: (0, 5),
+    api_keys.ADD_PARTITIONS_TO_TXN: (0, 3),
+    api_keys.TXN_OFFSET_COMMIT: (0, 5),
+    api_keys.DELETE_GROUPS: (0, 2),
+    api_keys.CONSUMER_GROUP_HEARTBEAT: (1, 1),  # from version 1 the client chooses its member id
+    api_keys.SHARE_FETCH: (2, 2),
+    api_keys.SHARE_ACKNOWLEDGE: (2, 2),
 }
-"""API key -> the lowest and the highest version that these clients support."""
+"""By API key: the lowest and the highest version that these clients support. They support all, except in the listed APIs."""
 
 
 class Address(NamedTuple):
@@ -250,7 +228,7 @@ class ClientNode:
         if not isinstance(outcome, ApiVersionsResponse):
             return  # the connection has ended, and `_drop` ends its requests
         offered = {api.api_key: (api.min_version, api.max_version) for api in outcome.api_keys}
-        if outcome.error_code == UNSUPPORTED_VERSION:
+        if outcome.error_code == ErrorCode.UNSUPPORTED_VERSION:
             self._ask_versions(address, line, self._agreed(offered, API_VERSIONS) or 0)
             return
         line.versions = offered

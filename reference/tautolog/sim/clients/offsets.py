@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import ZERO_UUID, Message
+from tautolog.core.messages.api_keys import LIST_OFFSETS, OFFSET_COMMIT, OFFSET_FETCH
 from tautolog.core.messages.list_offsets import (
     ListOffsetsPartition,
     ListOffsetsRequest,
@@ -36,7 +37,6 @@ from tautolog.sim.clients.link import Address, Failure, Outcome
 if TYPE_CHECKING:
     from tautolog.sim.clients.group import Membership
 
-LIST_OFFSETS, OFFSET_COMMIT, OFFSET_FETCH = 2, 8, 9
 UNKNOWN: Final = int(ErrorCode.UNKNOWN_SERVER_ERROR)
 
 Found: TypeAlias = Callable[[list[TopicPartition], dict[TopicPartition, int] | None], None]

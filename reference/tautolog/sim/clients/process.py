@@ -10,15 +10,13 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, cast
 
-from tautolog.core.errors import InvariantBroken
+from tautolog.core.errors import ErrorCode, InvariantBroken
+from tautolog.core.messages.api_keys import API_VERSIONS, PRODUCE
 from tautolog.core.node import Reply, Request, Send
 from tautolog.sim.clients.link import Address, Hangup, Lost
 from tautolog.sim.machine import Machine
 from tautolog.sim.process import NodeFailed, Process, State
 from tautolog.wire.codec import decode_response, encode_request
-
-PRODUCE, API_VERSIONS = 0, 18
-UNSUPPORTED_VERSION = 35
 
 
 class _Connection(asyncio.Protocol):
@@ -75,7 +73,7 @@ class _Connection(asyncio.Protocol):
             self._process.site.fail(NodeFailed(self.address.host, error))
             return
         key, version = self._asked.pop(correlation_id)
-        if key == API_VERSIONS and version and int.from_bytes(frame[4:6], "big") == UNSUPPORTED_VERSION:
+        if key == API_VERSIONS and version and int.from_bytes(frame[4:6], "big") == ErrorCode.UNSUPPORTED_VERSION:
             version = 0  # a broker that does not support the requested version answers in version 0
         _, message = decode_response(key, version, frame)
         self._process.answered(self, Reply(correlation_id, message))

@@ -16,6 +16,7 @@ from typing import Final
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
+from tautolog.core.messages.api_keys import INIT_PRODUCER_ID, PRODUCE
 from tautolog.core.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from tautolog.core.messages.produce import (
     PartitionProduceData,
@@ -31,8 +32,6 @@ from tautolog.sim.clients.batches import Batch, Delivery, Header, Lane, Pending,
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.link import Address, Failure, Outcome
 
-PRODUCE: Final = 0
-INIT_PRODUCER_ID: Final = 22
 _LAST_EPOCH: Final = 32_766
 
 RETRIABLE: Final = (

@@ -15,6 +15,7 @@ import attrs
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import share_acknowledge as acknowledging
 from tautolog.core.messages import share_fetch as fetching
+from tautolog.core.messages.api_keys import FIND_COORDINATOR, SHARE_ACKNOWLEDGE, SHARE_FETCH, SHARE_GROUP_HEARTBEAT
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 from tautolog.core.ports import Chance, Instant
@@ -22,10 +23,8 @@ from tautolog.core.share.in_flight import Answer
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.fetching import Consumed, unpack
-from tautolog.sim.clients.group import FIND_COORDINATOR
 from tautolog.sim.clients.link import Address, Failure, Outcome
 
-SHARE_GROUP_HEARTBEAT, SHARE_FETCH, SHARE_ACKNOWLEDGE = 76, 78, 79
 MAX_WAIT_MS: Final = 500
 
 Answers: TypeAlias = dict[int, dict[int, Answer]]

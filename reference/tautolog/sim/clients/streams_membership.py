@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from functools import cached_property
 from typing import Any
 
+from tautolog.core.messages import api_keys
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.streams_group_heartbeat import (
     StreamsGroupHeartbeatRequest,
@@ -25,7 +26,7 @@ from tautolog.sim.clients.consumer_membership import ConsumerMembership
 class StreamsMembership(ConsumerMembership):
     """One member. Only its messages differ from those of KIP-848."""
 
-    key = 88
+    key = api_keys.STREAMS_GROUP_HEARTBEAT
     _standby: tuple[TopicPartition, ...] = ()
 
     @cached_property

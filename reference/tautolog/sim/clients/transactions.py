@@ -25,6 +25,14 @@ from tautolog.core.messages.add_partitions_to_txn import (
     AddPartitionsToTxnResponse,
     AddPartitionsToTxnTopic,
 )
+from tautolog.core.messages.api_keys import (
+    ADD_OFFSETS_TO_TXN,
+    ADD_PARTITIONS_TO_TXN,
+    END_TXN,
+    FIND_COORDINATOR,
+    INIT_PRODUCER_ID,
+    TXN_OFFSET_COMMIT,
+)
 from tautolog.core.messages.end_txn import EndTxnRequest
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from tautolog.core.messages.init_producer_id import InitProducerIdRequest
@@ -41,8 +49,6 @@ from tautolog.sim.clients.link import Address, Failure, Outcome
 from tautolog.sim.clients.offsets import by_topic
 from tautolog.sim.clients.producer import Producer
 
-FIND_COORDINATOR, INIT_PRODUCER_ID = 10, 22
-ADD_PARTITIONS, ADD_OFFSETS, END_TXN, TXN_OFFSET_COMMIT = 24, 25, 26, 28
 _GROUP, _TRANSACTION = 0, 1
 """The types of coordinators."""
 _UNKNOWN: Final = -1, -1
@@ -257,7 +263,7 @@ class TransactionalProducer(Producer):
             self._note(result.error)
             self._partitions.update(dict.fromkeys(partitions, True))
 
-        self._ask((_TRANSACTION, self._name), ADD_PARTITIONS, body, 3, added)
+        self._ask((_TRANSACTION, self._name), ADD_PARTITIONS_TO_TXN, body, 3, added)
 
     def _commit_offsets(self, commit: _Offsets) -> None:
         group_id, offsets, generation, member_id = commit
@@ -289,7 +295,7 @@ class TransactionalProducer(Producer):
             send()
         else:
             add = AddOffsetsToTxnRequest(self._name, *identity, group_id)
-            self._ask((_TRANSACTION, self._name), ADD_OFFSETS, add, 3, added)
+            self._ask((_TRANSACTION, self._name), ADD_OFFSETS_TO_TXN, add, 3, added)
 
     def _end_transaction(self, *, commit: bool) -> None:
         if not self._partitions:
