@@ -7,11 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import Final
+from typing import Any, Final
 
+from tautolog.core.broker import Broker
 from tautolog.net.node import Fsync
-from tautolog.sim.choices import Seeded
+from tautolog.sim.choices import Seeded, Stream
 from tautolog.sim.cluster import Cluster
+from tautolog.sim.disk import SimDisk
 from tautolog.sim.network import Link
 from tautolog.sim.scheduler import MICROSECOND, MILLISECOND
 from tautolog.sim.world import World
@@ -29,9 +31,14 @@ def three_brokers(seed: int, settings: Mapping[str, str] | None = None) -> Itera
     """A cluster that is not started. The kernel decides when data is synced to the disk, as with Kafka's defaults."""
     with World(Seeded(seed)) as world:
         world.network.prepare(_distance)
-        yield Cluster(
-            world, BROKERS, {**DEFAULTS, **(settings or {})}, Fsync.NEVER, controller="controller", racks=True
-        )
+        yield Cluster(world, BROKERS, {**DEFAULTS, **(settings or {})}, Fsync.NEVER, _broker, controller="controller")
+
+
+def _broker(disk: SimDisk, chance: Stream, **options: Any) -> Broker:
+    """Each broker has its own rack. The ids are a part of each run, so other ids would change the figures of a seed."""
+    options["settings"] = {**options["settings"], "broker.rack": options["endpoint"][0]}
+    del options["directory_id"]
+    return Broker(disk, chance, **options | {"cluster_id": "experiment"})
 
 
 def _distance(link: Link) -> None:

@@ -35,8 +35,8 @@ class Cluster:
     """The processes of a cluster, each on a machine of its own. They are not started.
 
     `brokers` are their names, or their number: `broker-1`, `broker-2`, and so on. Their node ids begin with 1. All brokers are
-    controllers, too, unless `controller` names a separate one. With `racks`, each is in a rack of its own name. `make_broker` creates
-    the node of each run, with the arguments of `Broker`. It may add a defect, or an observer.
+    controllers, too, unless `controller` names a separate one. `make_broker` creates the node of each run, with the arguments of
+    `Broker`. It may add a defect, or an observer.
     """
 
     def __init__(
@@ -48,7 +48,6 @@ class Cluster:
         make_broker: Callable[..., Any] = Broker,
         *,
         controller: str | None = None,
-        racks: bool = False,
     ) -> None:
         self.world = world
         self._make_broker = make_broker
@@ -62,10 +61,10 @@ class Cluster:
         """The separate controller, if there is one, and the brokers."""
         for name, node_id in (voters | ids).items():
             role = {} if controller is None else {"process.roles": "broker" if name in ids else "controller"}
-            rack = {"broker.rack": name} if racks else {}
-            make = partial(self._node, node_id, {**(settings or {}), **role, **rack})
+            make = partial(self._node, node_id, {**(settings or {}), **role})
             self.processes.append(world.add_server(name, PORT, make, node_port=NODE_PORT, fsync=fsync))
         self.brokers = [process for process in self.processes if process.name in ids]
+        self.controllers = [process for process in self.processes if process.name in voters]
         self.bootstrap = [(name, PORT) for name in names]
 
     def _node(self, node_id: int, settings: Mapping[str, str], disk: SimDisk, process: ServerProcess) -> Any:
@@ -85,11 +84,11 @@ class Cluster:
     # the state of the cluster
 
     def has_all_brokers(self) -> bool:
-        """Whether every node runs, and knows that all brokers serve clients."""
+        """Whether every controller runs, and knows that all brokers serve clients."""
         return all(
             process.node is not None
             and sum(broker.active for broker in process.node.image.brokers.values()) == len(self.brokers)
-            for process in self.processes
+            for process in self.controllers
         )
 
     def is_ready(self) -> bool:
@@ -135,7 +134,7 @@ class Cluster:
     # steps that let time pass; a program inside of the world cannot call them
 
     def start(self, topics: Iterable[Topic] = ()) -> None:
-        """Start all nodes, wait until they know each other, and create topics."""
+        """Start all nodes, wait until all have joined, and create topics."""
         for process in self.processes:
             process.start()
         self.wait(self.has_all_brokers, "all brokers are ready")

@@ -77,7 +77,7 @@ def test_large_forwarded_requests_leave_the_heartbeats_alone():
     with three_brokers(1, {"broker.session.timeout.ms": "3000", "broker.heartbeat.interval.ms": "500"}) as cluster:
         cluster.start([])
         broker, outcomes = cluster.brokers[0], []
-        image = cluster.processes[0].node.image
+        image = cluster.controllers[0].node.image
         forward(17)
         cluster.world.run_for(1000)
         assert [outcome.kind for outcome in outcomes] == [FailureKind.TOO_LARGE]
