@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from benchmarks.growth_scenarios.meter import Meter
-from support.cluster_world import WALL_MS, ClusterWorld, Process
+from support.cluster_world import BrokerProcess, ClusterWorld
+from support.stepper import WALL_MS
 from support.whole_broker import KEYS
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
@@ -22,8 +23,9 @@ from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicC
 from tautolog.core.messages.delete_topics import DeleteTopicsRequest
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.node import METADATA_FOLDER, Answer, Call, Contained, Durable, Peer, Reply, Request
+from tautolog.core.node import METADATA_FOLDER, Answer, Call, Contained, Effect, Peer, Reply, Request
 from tautolog.core.ports import Instant
+from tautolog.net.durability import RunningSync, Series
 from tautolog.net.storage import FileStorage
 from tautolog.wire import codec
 
@@ -85,20 +87,15 @@ def errors(message: Any) -> Iterator[int]:
                 yield from errors(part)
 
 
-class MeteredProcess(Process):
+class MeteredProcess(BrokerProcess):
     def __init__(self, world: Cluster, node_id: int) -> None:
         super().__init__(world, node_id)
         self.folder = world.folder / str(node_id)
         self.folder.mkdir()
-        self._wake_ms = None
 
     def start(self) -> None:
-        self.disk, self._wake_ms = FileStorage(self.folder, descriptors=2000), None
+        self.disk = FileStorage(self.folder, descriptors=2000)
         self.world.meter.step("start", super().start, serving=False)
-
-    def kill(self) -> None:
-        super().kill()
-        self.disk.close()
 
     def step(self, act: Callable[..., None], *arguments: Any) -> None:
         now, last = self.world.instant(), arguments[-1] if arguments else None
@@ -124,37 +121,29 @@ class MeteredProcess(Process):
                     codec.request_codec(effect.key, effect.versions[1]).write(effect.body, bytearray())
 
         self.world.meter.step(name, whole)
-        self.settle()
+        self.take_effects()
 
-    def settle(self) -> None:
-        """As a server does, keep only one timer for the next wake."""
-        world, broker = self.world, self.broker
-        effects, broker.outbox = broker.outbox, []
-        for effect in effects:
-            if type(effect) is Contained:
-                raise effect.error
-            waits = effect.after is Durable.METADATA or getattr(effect, "forced", False)
-            world.after(int(waits), partial(self.release, effect, waits), self)
-        deadline_ms = broker.next_wake()
-        if deadline_ms is not None and (self._wake_ms is None or deadline_ms < self._wake_ms):
-            self._wake_ms = deadline_ms
-            world.after(max(0, deadline_ms - world.now_ms), partial(self._wake, deadline_ms), self)
+    def carry_out(self, effect: Effect) -> None:
+        if type(effect) is Contained:
+            raise effect.error
+        super().carry_out(effect)
 
-    def _wake(self, deadline_ms: int) -> None:
-        if deadline_ms == self._wake_ms:
-            self._wake_ms = None
-            self.step(self.broker.wake)
+    def begin_sync(self, series: Series) -> RunningSync | None:
+        return self._metered("begin of a sync", series.begin)
 
-    def release(self, effect: Any, waits: bool) -> None:  # noqa: FBT001  # as in `Process`
-        if waits:
-            self.sync(METADATA_FOLDER if effect.after is Durable.METADATA else "")
-        super().release(effect, waits=False)
+    def run_sync(self, sync: RunningSync) -> None:
+        sync.run()
+        while not self._metered("end of a sync", partial(self.disk.end_sync, sync)):
+            pass
 
-    def sync(self, folder: str = "") -> None:
-        begun = []
-        self.world.meter.step("begin of a sync", lambda: begun.append(self.disk.begin_sync(folder)))
-        begun[0].run()
-        self.world.meter.step("end of a sync", self.disk.end_sync)
+    def sync(self) -> None:
+        """Sync the data, as the kernel would at some time."""
+        self.run_sync(self._metered("begin of a sync", partial(self.disk.begin_sync, without=METADATA_FOLDER)))
+
+    def _metered(self, name: str, act: Callable[[], Any]) -> Any:
+        results = []
+        self.world.meter.step(name, lambda: results.append(act()))
+        return results[0]
 
 
 class Cluster(ClusterWorld):

@@ -1,18 +1,15 @@
-"""Several complete brokers without a network or a codec: a seed decides the order of calls, syncs and timers.
+"""Several complete brokers as `support.nodes`. Tests with many elections run fastest here.
 
-Tests with many elections run fastest here. Every broker has a simulated disk. A broker can be killed (its memory is lost), lose its
-power (unsynced data may be lost too), be paused, cut off from others, and started again. `produce` sends a record as a client
-does and stores the acknowledgement. `check` tests the guarantees that hold at any time, `settled` those that hold after all faults.
+`produce` sends a record as a client does and stores the acknowledgement. `check` tests the guarantees that hold at any time, `settled`
+those that hold after all faults.
 """
 
 from __future__ import annotations
 
-import heapq
-import random
-
+from support.nodes import CLIENTS, Chance, NodeProcess, Nodes, directory_id
+from support.stepper import WALL_MS
 from tautolog.campaign.invariants import Invariants
 from tautolog.core.broker import Broker
-from tautolog.core.messages._base import Message
 from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.core.messages.offset_commit import (
@@ -23,63 +20,22 @@ from tautolog.core.messages.offset_commit import (
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.node import (
-    METADATA_FOLDER,
-    Answer,
-    Call,
-    Disconnect,
-    Durable,
-    Failure,
-    FailureKind,
-    Left,
     Peer,
-    Ready,
-    Reply,
-    Report,
     Request,
-    Synced,
 )
-from tautolog.core.ports import Instant
-from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.records.record import build, records
-from tautolog.sim.disk import SimDisk
-
-WALL_MS = 1_700_000_000_000
-CLIENTS = 9000
-"""Port of broker N for clients is this plus N; its port for other nodes is N, and a multiple of `MOVE` more after `move`."""
-MOVE = 100
 
 
-class Chance:
-    def __init__(self, rng):
-        self._rng = rng
+class BrokerProcess(NodeProcess):
+    """The process of one broker."""
 
-    def below(self, bound):
-        return self._rng.randrange(bound)
+    @property
+    def broker(self):
+        return self.node
 
-    def uuid(self):
-        return self._rng.randbytes(16)
-
-
-class Process:
-    """The process of one broker and its disk. `life` counts its runs. Events for an earlier run are dropped."""
-
-    def __init__(self, world, node_id):
-        self.world = world
-        self.node_id = node_id
-        self.disk = SimDisk(Chance(world.rng))
-        self.life = 0
-        self.up = self.ready = self.paused = False
-        self.held = []
-        self.ended = {}
-        """Callbacks for the end of this process, one for each open call to it and for each of its connections."""
-        self.kept_data = True
-        self.broker = None
-
-    def start(self):
+    def make_node(self):
         world = self.world
-        self.life += 1
-        self.up, self.ready, self.paused, self.held = True, False, False, []
-        self.broker = Broker(
+        return Broker(
             self.disk,
             Chance(world.rng),
             node_id=self.node_id,
@@ -87,82 +43,18 @@ class Process:
             endpoint=("host", CLIENTS + self.node_id),
             node_endpoint=("host", world.moved + self.node_id),
             voters=world.voters,
-            directory_id=bytes(15) + bytes([self.node_id]),
+            directory_id=directory_id(self.node_id),
             kept_data=self.kept_data,
             settings=world.settings | {"broker.rack": f"rack-{self.node_id}"},
             without=world.without,
         )
-        self.broker.start(world.instant())
-        self.settle()
-
-    def kill(self):
-        self.life += 1
-        self.up = self.ready = False
-        self.broker = None
-        callbacks, self.ended = self.ended, {}
-        for callback in callbacks.values():
-            self.world.after(self.world.rng.randrange(1, 4), callback)
-
-    def power_off(self):
-        self.kill()
-        self.disk.power_cut()
-        self.kept_data = False
-
-    def resume(self):
-        self.paused, held, self.held = False, self.held, []
-        for act in held:
-            self.world.after(0, act, self)
-
-    def step(self, act, *arguments):
-        act(self.world.instant(), *arguments)
-        self.settle()
-
-    def settle(self):
-        """Schedule the effects of the broker and its next timer."""
-        world, broker = self.world, self.broker
-        effects, broker.outbox = broker.outbox, []
-        for effect in effects:
-            waits = effect.after is Durable.METADATA or (
-                effect.after is Durable.DATA and type(effect) is Synced and effect.forced
-            )
-            waits = waits or (world.synced and effect.after is Durable.DATA)
-            world.after(
-                world.rng.randrange(1, 4) if waits else 0,
-                lambda effect=effect, waits=waits: self.release(effect, waits),
-                self,
-            )
-        deadline = broker.next_wake()
-        if deadline is not None:
-            world.after(max(0, deadline - world.now_ms), lambda: self.step(broker.wake), self)
-
-    def release(self, effect, waits):
-        if waits:
-            sync = self.disk.begin_sync(METADATA_FOLDER if effect.after is Durable.METADATA else "")
-            sync.run()
-            self.disk.end_sync()
-        match effect:
-            case Reply():
-                effect.token(effect.message)
-            case Call():
-                self.world.carry(self, effect)
-            case Synced():
-                self.step(self.broker.durable, effect.mark)
-            case Ready():
-                self.ready = self.kept_data = True
-            case Report():
-                self.world.reports.append(f"{self.world.now_ms} broker {self.node_id}: {effect.text}")
-            case Disconnect() | Left():
-                pass
 
 
-class ClusterWorld:
+class ClusterWorld(Nodes):
     """`synced` means `--fsync always`: a power cut loses no acknowledged record."""
 
     def __init__(self, seed, brokers=3, *, synced=True, without=frozenset(), **settings):
-        self.rng = random.Random(seed)
-        self.now_ms = 1000
-        self.synced = synced
-        self.without = without
+        super().__init__(seed, BrokerProcess, brokers, synced=synced, without=without)
         defaults = {
             "default_replication_factor": 3,
             "min_insync_replicas": 2,
@@ -170,12 +62,6 @@ class ClusterWorld:
             "offsets_topic_num_partitions": 1,
         }
         self.settings = {name.replace("_", "."): str(value) for name, value in (defaults | settings).items()}
-        self.moved = 0
-        self.processes = {n: Process(self, n) for n in range(1, brokers + 1)}
-        self.voters = self._voters(self.processes)
-        self.cut = set()
-        """Pairs (from, to) of brokers without a connection in this direction."""
-        self.reports = []
         self.acknowledged = {}
         """Topic and partition -> offset -> value."""
         self.offset = -1
@@ -183,104 +69,12 @@ class ClusterWorld:
         self.committed = {}
         """Topic and partition -> all values that a consumer can have read so far."""
         self.invariants = Invariants()
-        self._events = []
-        self._count = 0
-        self._connections = {}
-
-    def _voters(self, numbers):
-        return [
-            Voter(n, bytes(15) + bytes([n]), [VoterEndpoint("CONTROLLER", "host", self.moved + n)]) for n in numbers
-        ]
-
-    def move(self):
-        """Change the addresses of all brokers for each other. Each broker uses the new ones after its next start."""
-        self.moved += MOVE
-        self.voters = self._voters(voter.voter_id for voter in self.voters)
-
-    # time
-
-    def instant(self):
-        return Instant(self.now_ms, WALL_MS + self.now_ms)
-
-    def after(self, delay_ms, act, process=None):
-        """Call `act` after a delay. If it belongs to a process, only in the same run, and not while the process is paused."""
-        self._count += 1
-        life = None if process is None else process.life
-        heapq.heappush(self._events, (self.now_ms + delay_ms, self._count, process, life, act))
-
-    def run(self, milliseconds, until=lambda: False):
-        """Advance the time, until `until()` holds. Return whether it holds."""
-        end = self.now_ms + milliseconds
-        while self._events and self._events[0][0] <= end:
-            at, _, process, life, act = heapq.heappop(self._events)
-            self.now_ms = max(self.now_ms, at)
-            if process is None:
-                act()
-            elif process.life == life and process.paused:
-                process.held.append(act)
-            elif process.life == life:
-                act()
-            if until():
-                return True
-        self.now_ms = end
-        return until()
 
     def start(self):
         for process in self.processes.values():
             process.start()
         assert self.run(20_000, lambda: all(process.ready for process in self.processes.values())), self.reports
         return self
-
-    # calls between brokers
-
-    def carry(self, sender, call):
-        port = call.to[1]
-        target = self.processes[port % CLIENTS % MOVE]
-        life = sender.life
-        done = []
-
-        def outcome(result):
-            target.ended.pop((sender.node_id, life, call.number), None)
-            if not done and sender.life == life:
-                done.append(result)
-                self.after(
-                    self.rng.randrange(1, 3), lambda: sender.step(sender.broker.answered, call.number, result), sender
-                )
-
-        def answer(message):
-            assert call.client is not None or isinstance(message, Message), "only an envelope can hold an error code"
-            if (target.node_id, sender.node_id) not in self.cut:
-                outcome(Answer(call.versions[1], message))
-
-        def arrive():
-            if (sender.node_id, target.node_id) in self.cut:
-                return
-            if not target.up or (port < CLIENTS and port != self.moved + target.node_id):
-                outcome(Failure(FailureKind.REFUSED))
-                return
-            peer = Peer(
-                self.connection(sender, target, call.channel), "/host", "PLAINTEXT" if port > CLIENTS else "CONTROLLER"
-            )
-            request = Request(call.key, call.versions[1], None, call.body, answer)
-            self.after(0, lambda: target.step(target.broker.receive, peer, request), target)
-            target.ended[sender.node_id, life, call.number] = lambda: outcome(Failure(FailureKind.RESET))
-
-        self.after(self.rng.randrange(1, 3), arrive, sender)
-        self.after(call.timeout_ms, lambda: outcome(Failure(FailureKind.TIMED_OUT)), sender)
-
-    def connection(self, sender, target, channel):
-        """The number of a connection. If the process of the sender ends, the target gets a disconnect."""
-        place = sender.node_id, sender.life, target.node_id, target.life, channel
-        if place not in self._connections:
-            number = self._connections[place] = len(self._connections) + 1
-            peer = Peer(number, "/host", "CONTROLLER")
-
-            def closed():
-                if target.life == place[3]:
-                    self.after(0, lambda: target.step(target.broker.disconnected, peer), target)
-
-            sender.ended[place] = closed
-        return self._connections[place]
 
     # clients
 

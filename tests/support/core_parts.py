@@ -9,16 +9,10 @@ from __future__ import annotations
 from typing import ClassVar
 
 from support.core_search import Parts
+from support.stepper import Stepper
 from tautolog.core.messages._base import Message
-from tautolog.core.node import Answer, Call, Failure, FailureKind, Reply, Synced
+from tautolog.core.node import Answer, Call, Failure, FailureKind, Reply
 from tautolog.core.ports import Instant
-
-
-class NoChance:
-    """Random delays are 0: the search tries every order anyway."""
-
-    def below(self, bound):
-        return 0
 
 
 class Messages:
@@ -45,7 +39,6 @@ class Process:
         self._messages = messages
         self._node_id = node_id
         self._now_ms = 0
-        self._calls = {}
 
     def take(self, step):
         """Return the sent messages, as (receiver, call, answer), and the events. The answer to a call goes to its sender."""
@@ -67,22 +60,23 @@ class Process:
     def _now(self):
         return Instant(self._now_ms, 0)
 
+    def _run(self, runtime):
+        """Begin a run of this node."""
+        self._runtime = runtime
+        self._calls = {}
+        self._stepper = Stepper(runtime, runtime.storage, self._now)
+        self._stepper.on_step = self._observe
+
     def _settle(self):
         """Carry out the effects."""
-        self._observe()
-        while self._runtime.outbox:
-            held, self._runtime.outbox = self._runtime.outbox, []
-            for effect in held:
-                match effect:
-                    case Synced():
-                        self._runtime.durable(self._now(), effect.mark)
-                        self._observe()
-                    case Call():
-                        call = self._messages.number((effect.key, effect.body))
-                        self._calls[effect.to[1], call] = effect.number
-                        self._sent.append((effect.to[1], call, None))
-                    case Reply():
-                        self._sent.append((*effect.token, self._messages.number(effect.message)))
+        for effect in self._stepper.settle():
+            match effect:
+                case Call():
+                    call = self._messages.number((effect.key, effect.body))
+                    self._calls[effect.to[1], call] = effect.number
+                    self._sent.append((effect.to[1], call, None))
+                case Reply():
+                    self._sent.append((*effect.token, self._messages.number(effect.message)))
 
 
 BROKEN = None, None

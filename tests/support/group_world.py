@@ -10,33 +10,19 @@ from types import SimpleNamespace
 
 from support.metadata import Topics
 from support.share_states import ShareCoordinators
-from tautolog.core.api import handler_of
+from support.stepper import NoDelays, PartOfBroker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.log.config import LogConfig
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Peer, Report, Request
+from tautolog.core.node import Peer, Report
 from tautolog.core.ports import Instant, StorageFull
 from tautolog.core.records.batch import parse
 from tautolog.core.records.record import Record, build
-from tautolog.core.runtime import Runtime
 from tautolog.core.slices import Slices
 from tautolog.core.timers import Timers
-
-
-class Counting:
-    """Returns ids in order instead of random ones."""
-
-    def __init__(self):
-        self.count = 0
-
-    def uuid(self):
-        self.count += 1
-        return self.count.to_bytes(16, "big")
-
-    def below(self, bound):
-        return 0 * bound
+from tautolog.sim.disk import SimDisk
 
 
 class MemoryPartition:
@@ -80,14 +66,14 @@ class MemoryPartition:
             yield parse(data), data
 
 
-class GroupWorld(Runtime):
+class GroupWorld(PartOfBroker):
     """A broker with only the group coordinator. Only `wait` advances the time."""
 
     node_id = 1
     endpoint = ("127.0.0.1", 9092)
 
     def __init__(self, settings=(), topics=(("t", 2), ("u", 1)), without=()):
-        super().__init__(None, Counting(), frozenset(without))
+        super().__init__(SimDisk(), NoDelays(), Instant(0, 1_000_000), without)
         self.settings = dict(settings)
         self.config = BrokerConfig(self.settings)
         self.disk_full = self.unreadable = False
@@ -97,7 +83,6 @@ class GroupWorld(Runtime):
         self.topic_creation = SimpleNamespace(create=self.create)
         self.others = ShareCoordinators(self)
         self.tokens = 0
-        self.now = Instant(0, 1_000_000)
         self.boot()
         for name, partitions in topics:
             self.controller.make(name, partitions)
@@ -118,10 +103,6 @@ class GroupWorld(Runtime):
         self.metadata.subscribe(self.groups.changed)
         self.metadata.publish()
 
-    @property
-    def image(self):
-        return self.metadata.image
-
     def create(self, names, then):
         """Create internal topics as the controller would."""
         for name in names:
@@ -138,30 +119,18 @@ class GroupWorld(Runtime):
 
     def ask(self, api, version, body, client="client", host="/127.0.0.1"):
         """Send one request. Return its answer, or its token if the answer comes later."""
-        handler = handler_of(api)
-        assert handler.lowest <= version <= handler.last, f"{api} {version}"
         self.tokens += 1
-        request = Request(handler.key, version, client, body, self.tokens)
-        answer = handler.handle(self, Peer(1, host), request)
+        token = self.tokens
+        answer = self.handle(api, version, body, token, client, Peer(1, host))
         if answer is not None:
             return answer
         for effect in self.outbox:
-            if effect.token == request.token:
+            if effect.token == token:
                 self.outbox.remove(effect)
                 return effect.message
-        return request.token
+        return token
 
-    def wait(self, milliseconds):
-        """Advance the time, and yield after each timer that fired."""
-        end = self.now.monotonic_ms + milliseconds
-        while (deadline := self.timers.next_deadline()) is not None and deadline <= end:
-            step = max(deadline - self.now.monotonic_ms, 0)
-            self.now = Instant(self.now.monotonic_ms + step, self.now.wall_ms + step)
-            for action in self.timers.due(self.now.monotonic_ms):
-                action()
-            yield self.now.monotonic_ms
-        rest = end - self.now.monotonic_ms
-        self.now = Instant(end, self.now.wall_ms + rest)
+    wait = PartOfBroker.ticks
 
     def restart(self):
         """Restart: only the log is kept, and the monotonic clock starts at zero."""

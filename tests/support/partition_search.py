@@ -8,8 +8,9 @@ from __future__ import annotations
 from functools import partial
 from typing import ClassVar
 
-from support.core_parts import NoChance, Process, Search
+from support.core_parts import Process, Search
 from support.core_search import Reordered, event, fingerprint
+from support.stepper import NoDelays
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.log import Log
 from tautolog.core.metadata.image import Image
@@ -62,7 +63,7 @@ class BrokerProcess(Process):
     def __init__(self, messages, node_id, leaders, without):
         super().__init__(messages, node_id)
         self._metadata_log = CREATION, *([PartitionChangeRecord(0, TOPIC_ID, leader=leader)] for leader in leaders)
-        self._runtime = Runtime(SimDisk(), NoChance(), without)
+        self._run(Runtime(SimDisk(), NoDelays(), without))
         self._metadata = Metadata()
         self._replicas = Replicas(self._runtime, self._metadata, BrokerConfig({}), None, node_id=node_id)
         self._metadata.subscribe(self._replicas.changed)

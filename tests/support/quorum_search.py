@@ -8,25 +8,25 @@ from __future__ import annotations
 from functools import partial
 from typing import ClassVar
 
-from support.core_parts import NoChance, Process, Search
+from support.core_parts import Process, Search
 from support.core_search import Behaviour, event, fingerprint
-from support.quorum_world import Machine
+from support.nodes import directory_id
+from support.quorum_world import Machine, QuorumNode
+from support.stepper import NoDelays
 from tautolog.core.log.log import Log
-from tautolog.core.node import Durable
+from tautolog.core.node import Request
 from tautolog.core.quorum import state as quorum_state
 from tautolog.core.quorum.leader import Progress
-from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.records import Voter, VoterEndpoint
-from tautolog.core.quorum.voters import VoterHistory, Voters
-from tautolog.core.runtime import Runtime
+from tautolog.core.quorum.voters import VoterHistory
 from tautolog.core.timers import Timer, Timers
 from tautolog.refinement.quorum import QuorumTrace
 from tautolog.sim.disk import SimDisk
 
-VOTERS = Voters(Voter(n, bytes(15) + bytes([n]), [VoterEndpoint("CONTROLLER", "host", n)]) for n in (1, 2, 3))
+VOTERS = [Voter(n, directory_id(n), [VoterEndpoint("CONTROLLER", "host", n)]) for n in (1, 2, 3)]
 
 DESCRIBED = {
-    Runtime: lambda runtime: (runtime.timers, set(runtime._calls.values())),
+    QuorumNode: lambda runtime: (runtime.timers, set(runtime._calls.values())),
     Timers: lambda timers: {timer.action for *_, timer in timers._heap if timer.action is not None},
     Timer: lambda timer: timer.action is not None,
     SimDisk: quorum_state.load,
@@ -55,18 +55,9 @@ class VoterProcess(Process):
 
     def start(self):
         """Start, or start again with the data on the disk."""
-        self._runtime = Runtime(self._disk, NoChance(), self._without)
-        self._runtime.now = self._now()
-        self._calls = {}
-        self._quorum = Quorum(
-            self._runtime,
-            Machine(),
-            node_id=self._node_id,
-            directory_id=VOTERS.get(self._node_id).voter_directory_id,
-            cluster_id="c",
-            voters=VOTERS,
-        )
-        self._quorum.start()
+        self._run(QuorumNode(self._disk, NoDelays(), self._without, self._node_id, VOTERS))
+        self._runtime.start(self._now())
+        self._quorum = self._runtime.quorum
 
     def wake(self):
         """The next timer expires that has an effect."""
@@ -84,10 +75,7 @@ class VoterProcess(Process):
 
     def receive(self, sender, call):
         key, body = self._messages[call]
-        handler = {1: self._quorum.fetch, 52: self._quorum.vote}.get(key)
-        message = self._quorum.begin_quorum_epoch(body) if handler is None else handler(body, (sender, call))
-        if message is not None:
-            self._runtime.reply((sender, call), message, Durable.NOTHING)
+        self._runtime.receive(self._now(), None, Request(key, 0, None, body, (sender, call)))
 
     def _observe(self):
         self._trace.observe(self._quorum, 0)

@@ -6,48 +6,31 @@
 from __future__ import annotations
 
 from support.metadata import Topics
-from tautolog.core.api import handler_of
+from support.stepper import WALL_MS, Counting, PartOfBroker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Disconnect, Peer, Reply, Report, Request, Synced
+from tautolog.core.node import Disconnect, Peer, Reply, Report
 from tautolog.core.partition.fetches import Fetches
 from tautolog.core.partition.refused import RefusedBatches
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.ports import Instant
 from tautolog.core.quotas import Quotas
 from tautolog.core.records.record import Record, build
-from tautolog.core.runtime import Runtime
 from tautolog.sim.disk import SimDisk
 
-START = Instant(1_000, 1_700_000_000_000)
+START = Instant(1_000, WALL_MS)
 
 
-class Counting:
-    """Returns numbers in order instead of random ones."""
-
-    def __init__(self):
-        self.given = 0
-
-    def below(self, bound):
-        self.given += 1
-        return self.given % bound
-
-    def uuid(self):
-        self.given += 1
-        return self.given.to_bytes(16, "big")
-
-
-class SmallBroker(Runtime):
+class SmallBroker(PartOfBroker):
     """The parts of a broker that handlers and partitions need. `controller` writes the metadata."""
 
     node_id = 7
     endpoint = ("broker.example", 9092)
 
     def __init__(self, storage=None, settings=None, now=START, topics=()):
-        super().__init__(SimDisk() if storage is None else storage, Counting())
-        self.now = now
+        super().__init__(SimDisk() if storage is None else storage, Counting(), now)
         self.config = BrokerConfig(settings or {})
         self.metadata = Metadata()
         self.replicas = Replicas(self, self.metadata, self.config, None, node_id=self.node_id)
@@ -60,39 +43,14 @@ class SmallBroker(Runtime):
             self.controller.know(topic)
         self.metadata.publish()
 
-    @property
-    def image(self):
-        return self.metadata.image
-
     def ask(self, api, body, version, *, client_id="test", connection=1, token=None):
         """Call the handler of an API. Return its answer, or None if it comes later or never."""
-        handler = handler_of(api)
-        assert handler.lowest <= version <= handler.last
-        return handler.handle(
-            self, Peer(connection, "/127.0.0.1"), Request(handler.key, version, client_id, body, token)
-        )
-
-    def settle(self):
-        """Sync until no callback waits for a sync."""
-        while marks := self._take(Synced, lambda effect: effect.mark):
-            self.storage.sync_all()
-            for mark in marks:
-                self.durable(self.now, mark)
+        return self.handle(api, version, body, token, client_id, Peer(connection, "/127.0.0.1"))
 
     def wait(self, milliseconds):
-        """Advance the time and run the timers. Syncs take no time."""
-        self.settle()
-        end = self.now.monotonic_ms + milliseconds
-        while (deadline := self.timers.next_deadline()) is not None and deadline <= end:
-            self._move_to(max(deadline, self.now.monotonic_ms))
-            for action in self.timers.due(self.now.monotonic_ms):
-                action()
-            self.settle()
-        self._move_to(end)
-
-    def _move_to(self, monotonic_ms):
-        passed = monotonic_ms - self.now.monotonic_ms
-        self.now = Instant(monotonic_ms, self.now.wall_ms + passed)
+        """Advance the time and run the timers."""
+        for _ in self.ticks(milliseconds):
+            pass
 
     def answers(self):
         """Remove and return the late answers, as (token, message)."""

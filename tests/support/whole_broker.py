@@ -6,34 +6,19 @@ are lost, and a wrong answer raises an error.
 
 from __future__ import annotations
 
+from support.stepper import WALL_MS, Counting, Stepper
 from tautolog.core.broker import Broker
 from tautolog.core.controller.creation import Refusal
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.api_keys import NAMES
 from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig
-from tautolog.core.node import Disconnect, Peer, Ready, Reply, Report, Request, Synced
+from tautolog.core.node import Disconnect, Peer, Ready, Reply, Report, Request
 from tautolog.core.ports import Instant, StorageError, StorageFull
 from tautolog.sim.disk import SimDisk
 from tautolog.wire import codec
 
-WALL_MS = 1_700_000_000_000
 PEER = Peer(1, "/127.0.0.1")
 KEYS = {name: key for key, name in NAMES.items()}
-
-
-class Counting:
-    """Returns ids in order instead of random ones. No topic may have the first two."""
-
-    def __init__(self):
-        self.given = -1
-
-    def below(self, bound):
-        self.given += 1
-        return self.given % bound
-
-    def uuid(self):
-        self.given += 1
-        return self.given.to_bytes(16, "big")
 
 
 class FailingDisk:
@@ -64,7 +49,7 @@ class WholeBroker:
 
     def __init__(self, disk=None, **settings):
         self.disk = FailingDisk(SimDisk() if disk is None else disk)
-        self.chance = Counting()
+        self.chance = Counting(first=0)  # no topic may have the first two ids
         self.settings = {name.replace("_", "."): str(value) for name, value in settings.items()}
         self.monotonic_ms = 0
         self.reports = []
@@ -77,6 +62,7 @@ class WholeBroker:
         self.broker = Broker(
             self.disk, self.chance, cluster_id="dGF1dG9sb2ctb25lLWJyb2", settings=self.settings, endpoint=("here", 9092)
         )
+        self._stepper = Stepper(self.broker, self.disk, self.now)
         self.broker.start(self.now())
         deadline_ms = self.monotonic_ms + 10_000
         while not any(isinstance(effect, Ready) for effect in self.settle()):  # many logs are opened in slices
@@ -86,15 +72,7 @@ class WholeBroker:
 
     def settle(self):
         """Sync until nothing waits for a sync. Return all other effects."""
-        effects = []
-        while self.broker.outbox:
-            made, self.broker.outbox = self.broker.outbox, []
-            for effect in made:
-                if isinstance(effect, Synced):
-                    self.disk.sync_all()
-                    self.broker.durable(self.now(), effect.mark)
-                else:
-                    effects.append(effect)
+        effects = self._stepper.settle()
         self.reports += [effect.text for effect in effects if isinstance(effect, Report)]
         return effects
 

@@ -77,11 +77,12 @@ def test_killed_leader_is_replaced_at_once():
 
 def test_leader_is_replaced_even_if_it_restarts_at_once():
     world = ClusterWorld(4).start()
-    world.create("orders")
-    leader = world.leader("orders", 0)
+    world.create("orders", partitions=3)
+    index = next(index for index in range(3) if world.leader("orders", index) != world.controller().node_id)
+    leader = world.leader("orders", index)
     world.processes[leader].kill()
     world.processes[leader].start()  # its old connections end, but its address answers
-    assert world.run(500, lambda: world.leader("orders", 0) not in {leader, -1})
+    assert world.run(500, lambda: world.leader("orders", index) not in {leader, -1})
 
 
 def test_resumed_old_leader_acknowledges_nothing():

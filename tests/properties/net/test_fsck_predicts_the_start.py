@@ -13,7 +13,8 @@ from hypothesis import strategies as st
 
 from support.command import command
 from support.raw_client import produce_request
-from support.whole_broker import WALL_MS, WholeBroker
+from support.stepper import WALL_MS
+from support.whole_broker import WholeBroker
 from tautolog.core.ports import StorageError
 from tautolog.core.records.record import build
 from tautolog.net.directory import claim

@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.small_broker import Counting
+from support.stepper import Counting
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.node import Contained
 from tautolog.core.ports import Instant, SyncFailed

@@ -6,6 +6,7 @@ import pytest
 
 from support.cluster_world import ClusterWorld
 from support.quorum_world import QuorumWorld
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.add_raft_voter import AddRaftVoterRequest
 from tautolog.core.messages.add_raft_voter import Listener as Endpoint
 from tautolog.core.messages.remove_raft_voter import RemoveRaftVoterRequest
@@ -21,7 +22,8 @@ def disturb(world, member):
     elif drawn < 0.6 and not member.up:
         member.start()
     elif drawn < 0.75:
-        world.cut.add(frozenset((member.node_id, world.rng.choice(list(world.members)))))
+        other = world.rng.choice(list(world.members))
+        world.cut |= {(member.node_id, other), (other, member.node_id)}
     else:
         world.cut.clear()
 
@@ -37,7 +39,7 @@ def play(seed, **options):
         leader = world.leader()
         if leader is not None:
             number += 1
-            leader.step(lambda leader=leader, number=number: leader.quorum.append([b"%d" % number]))
+            leader.step(lambda _, leader=leader, number=number: leader.quorum.append([b"%d" % number]))
         disturb(world, world.rng.choice(list(world.members.values())))
         world.run(world.rng.choice([3, 20, 200, 2000]))
         for member in world.members.values():
@@ -67,16 +69,37 @@ def test_committed_values_are_never_lost_in_a_thousand_runs(members):
     assert sum(play(seed, members=members) for seed in range(1000)) > 1000
 
 
-@pytest.mark.parametrize("seed", [21, 27, 32, 43, 55])
+@pytest.mark.parametrize("seed", range(5))
 def test_split_vote_does_not_wait_for_the_killed_leader(seed):
-    """With slow disks, both other voters enter the next epoch before they get the request of the other one."""
+    """Both other voters enter the next epoch before they get the request of the other one."""
     world = QuorumWorld(seed, slowest_sync_ms=30)
     for member in world.members.values():
         member.start()
     assert world.run(20_000, lambda: world.leader() is not None)
     world.run(3000)
+    carry, epoch = world.carry, world.leader().quorum.epoch
+
+    def let_both_ask(*, pre_vote):
+        """Deliver no such request until both voters have sent one."""
+        held = []
+
+        def hold(sender, call):
+            if call.key == api_keys.VOTE and call.body.topics[0].partitions[0].pre_vote == pre_vote:
+                held.append((sender, call))
+            else:
+                carry(sender, call)
+
+        world.carry = hold
+        assert world.run(1000, lambda: len({sender for sender, _ in held}) == 2)
+        world.carry = carry
+        for sender, call in held:
+            carry(sender, call)
+
     world.leader().kill()
+    let_both_ask(pre_vote=True)
+    let_both_ask(pre_vote=False)
     assert world.run(1000, lambda: world.leader() is not None)
+    assert world.leader().quorum.epoch > epoch + 1, "the vote was split"
 
 
 def test_new_leader_after_a_kill_within_the_time_of_six_syncs():
@@ -102,7 +125,7 @@ def test_change_is_applied_although_a_disk_could_not_read_it(leads):
     for member in world.members.values():
         if (member is leader) == leads:
             member.disk.fail("read", times=3)
-    leader.step(lambda: leader.quorum.append([b"change"]))
+    leader.step(lambda _: leader.quorum.append([b"change"]))
     assert world.run(10_000, lambda: all(member.machine.values == [b"change"] for member in world.members.values()))
 
 
@@ -112,8 +135,8 @@ def test_voter_that_does_not_exist_is_reported_once():
     world.members[2].start()
     assert world.run(20_000, lambda: world.leader() is not None)
     world.run(30_000)
-    (report,) = [text for _, text in world.reports if "does not fetch" in text]
-    assert report.startswith("controller 3 ")
+    (report,) = [text for text in world.reports if "does not fetch" in text]
+    assert report.partition(": ")[2].startswith("controller 3 ")
 
 
 def test_voter_records_contain_directory_ids():

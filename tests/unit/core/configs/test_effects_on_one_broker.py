@@ -2,7 +2,8 @@
 
 from support.config_effects import shows
 from support.logs import compressed
-from support.whole_broker import WALL_MS, WholeBroker
+from support.stepper import WALL_MS
+from support.whole_broker import WholeBroker
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import alter_client_quotas as quotas
 from tautolog.core.messages.describe_producers import DescribeProducersRequest, TopicRequest

@@ -118,13 +118,7 @@ def test_leader_knows_its_replicas_after_a_reassignment():
 def leave(process):
     """Begin a controlled shutdown. The returned list gets an item when the broker may stop."""
     left = []
-    settle = process.settle
-
-    def watch():
-        left.extend(effect for effect in process.broker.outbox if isinstance(effect, Left))
-        settle()
-
-    process.settle = watch
+    process.on_step = lambda: left.extend(effect for effect in process.broker.outbox if isinstance(effect, Left))
     process.step(process.broker.leave)
     return left
 
@@ -258,14 +252,15 @@ def test_controller_can_change_while_a_follower_syncs_a_snapshot():
     world.run(100)
     world.cut.clear()
     assert world.run(10_000, lambda: snapshots.stored(slow.disk))
-    release, held = slow.release, []
-    slow.release = lambda effect, waits: held.append(effect) if waits else release(effect, waits)
+    end_sync, held = slow.end_sync, []
+    slow.end_sync = lambda *sync: held.append(sync)
     second.kill()
     assert world.run(5000, lambda: slow.broker.quorum.leader_id not in {-1, second.node_id})
     world.run(10)
-    slow.release = release
-    for effect in held:
-        release(effect, waits=True)
+    assert held
+    slow.end_sync = end_sync
+    for sync in held:
+        end_sync(*sync)
     world.run(5000)
     assert slow.broker.metadata.end_offset == world.controller().broker.metadata.end_offset
 

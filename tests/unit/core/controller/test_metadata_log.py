@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 
-from support.cluster_world import Chance, ClusterWorld
+from support.cluster_world import ClusterWorld
+from support.nodes import Chance
 from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.snapshots import SnapshotId

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from support.cluster_world import WALL_MS, ClusterWorld
+from support.cluster_world import ClusterWorld
+from support.stepper import WALL_MS
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.alter_partition import (
     AlterPartitionResponse,
@@ -156,7 +157,7 @@ def test_answer_to_an_old_isr_change_does_not_complete_the_new_one():
     sent = []
     changes._channel.send = lambda key, versions, body, then, **_: sent.append(then)
     changes._propose(partition, [leader])
-    world.processes[leader].settle()
+    world.processes[leader].take_effects()
     world.run(10)
     assert len(sent) == 1
     partition.partition_epoch += 1  # another state came with the metadata, and a proposal for it is made
@@ -183,7 +184,7 @@ def test_follower_does_not_fetch_during_a_truncation():
     partition.truncate(1, lambda: None)
     fetcher.follow(partition)  # a new leader epoch has begun
     assert fetcher._positions() == []
-    follower.settle()
+    follower.take_effects()
     world.settled()
 
 
@@ -285,7 +286,7 @@ def test_metadata_request_that_is_read_before_the_end_of_the_leaders_connection(
     answers = []
     other.broker.receive(world.instant(), Peer(10**6, "/client"), Request(3, 9, "test", ORDERS, answers.append))
     other.broker.answered(world.instant(), fetches[-1], Failure(FailureKind.RESET))
-    other.settle()
+    other.take_effects()
     assert world.run(1100, lambda: answers)
     assert answers[0].topics[0].partitions[0].leader_id != leader
 

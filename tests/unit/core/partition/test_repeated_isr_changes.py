@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from support.cluster_world import CLIENTS, ClusterWorld
+from support.cluster_world import ClusterWorld
+from support.nodes import CLIENTS
 from tautolog.core.errors import ErrorCode
 from tautolog.core.node import Failure, FailureKind
 

@@ -3,7 +3,8 @@
 import attrs
 import pytest
 
-from support.whole_broker import WALL_MS, WholeBroker
+from support.stepper import WALL_MS
+from support.whole_broker import WholeBroker
 from tautolog.core.errors import ErrorCode
 from tautolog.core.journal import refuse
 from tautolog.core.messages.add_partitions_to_txn import (
