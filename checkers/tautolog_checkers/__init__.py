@@ -8,6 +8,7 @@ They work for any system, because they use only the requests of clients and the 
     verdict.outcome, verdict.anomalies, verdict.reason
 """
 
-from tautolog_checkers.checker import check_history as check_history
-from tautolog_checkers.verdict import Outcome as Outcome
-from tautolog_checkers.verdict import Verdict as Verdict
+from tautolog_checkers.checker import check_history
+from tautolog_checkers.verdict import Outcome, Verdict
+
+__all__ = ["Outcome", "Verdict", "check_history"]

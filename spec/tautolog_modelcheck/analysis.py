@@ -1,7 +1,7 @@
-"""The results of slow checks of a model, stored as JSON beside the model's page: mutation tests and proof dependencies.
+"""The results of slow checks of a model, stored as JSON: mutation tests and proof dependencies.
 
 An analysis is valid for one version of a model, which its fingerprint identifies. After a change of the model it must be computed again
-(`python -m tautolog_modelcheck.generate_docs --analyze`).
+(`python -m tools.models`).
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from conformance import differences, runner
+from conformance import runner
 from conformance.talk import CONVERSATIONS
 from tautolog.experiments.systems.kafka import ApacheKafka
 
@@ -42,11 +42,6 @@ def test_recordings_equal_the_answers_of_a_live_kafka(name, live_kafka):
 
 def test_number_of_conversations():
     assert len(CONVERSATIONS) >= 60
-
-
-def test_page_of_differences_is_up_to_date():
-    page = (runner.RECORDED.parents[2] / "docs" / "reference" / "differences.md").read_text(encoding="utf-8")
-    assert page == differences.render()
 
 
 def test_differences_are_found():

@@ -58,7 +58,7 @@ for name in MODELS:
 
 MODEL_CHECKER = """
 from tautolog_modelcheck.conform.trace_file import emit
-from tautolog_modelcheck.model_page import model_page
+from tools.models.model_page import model_page
 from tautolog_modelcheck.explore.liveness import check_liveness
 from tautolog_modelcheck.explore.search import explore
 from tautolog_modelcheck.explore.random_walk import random_walk

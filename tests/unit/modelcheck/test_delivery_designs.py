@@ -4,8 +4,8 @@ from pathlib import Path
 
 import attrs
 import pytest
+from tools.models.delivery_page import DesignError, check_design, delivery_page
 
-from tautolog_modelcheck.delivery_page import DesignError, check_design, delivery_page
 from tautolog_modelcheck.explore.search import explore
 from tautolog_spec.bugs import BUGS
 from tautolog_spec.models.delivery import MODEL

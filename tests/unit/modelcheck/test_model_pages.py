@@ -1,20 +1,17 @@
-"""The generated pages are current, and the stored analysis explains every part of every model.
-
-If a test fails because a model has changed, run `COMMAND`.
-"""
+"""The pages of the models are complete, and the stored analysis explains every part of every model."""
 
 from pathlib import Path
 
 import attrs
 import pytest
 import z3
+from tools.models.model_page import model_page, render
+from tools.models.stored import stored_analyses
 
 from support.small_models import TOKEN
 from tautolog_modelcheck import mutation
 from tautolog_modelcheck.analysis import analyze, fingerprint, load_analysis, save
 from tautolog_modelcheck.explore.search import explore
-from tautolog_modelcheck.generate_docs import COMMAND, pages, stored_analyses
-from tautolog_modelcheck.model_page import model_page
 from tautolog_modelcheck.mutation import MutationTester, mutants
 from tautolog_modelcheck.prove.obligations import Prover, obligations
 from tautolog_modelcheck.prove.translate import changed
@@ -26,17 +23,11 @@ from tautolog_spec.models import MODULES, load
 from tautolog_spec.models.requests import REQUESTS
 
 FOLDER = Path(__file__).parents[3] / "docs" / "explanation"
-STALE = f"the models changed: run {COMMAND}"
+STALE = "the models changed: run python -m tools.models"
 EVERY = 25
 """Every test run checks one mutant of this many again. The nightly tests check all."""
 PATIENT_MS = 300_000
 """The prover finds each counterexample in a few seconds, but a busy machine may need more than the usual limit."""
-
-
-def test_pages_are_current():
-    wanted = pages(FOLDER)
-    here = {name: (FOLDER / name).read_text(encoding="utf-8") for name in wanted if (FOLDER / name).exists()}
-    assert [name for name, text in wanted.items() if here.get(name) != text] == [], STALE
 
 
 def test_the_page_lists_the_instances_and_their_checks():
@@ -59,12 +50,14 @@ def test_the_table_of_requests_names_existing_actions():
 
 
 def test_every_page_belongs_to_a_model():
-    assert {f"models/{path.name}" for path in (FOLDER / "models").glob("*.md")} == set(pages(FOLDER)) - {"mutations.md"}
+    assert {path.name for path in (FOLDER / "models").iterdir()} == {Path(name).name for name in render()} - {
+        "mutations.md"
+    }
 
 
 @pytest.mark.parametrize("name", MODULES)
 def test_every_part_of_a_model_is_explained(name):
-    model, analysis = load(name), stored_analyses(FOLDER)[name]
+    model, analysis = load(name), stored_analyses()[name]
     assert analysis is not None, STALE
     assert analysis.fingerprint == fingerprint(model), STALE
     assert [result.part for result in analysis.mutants] == [mutant.part for mutant in mutants(model)]
@@ -75,7 +68,7 @@ def test_every_part_of_a_model_is_explained(name):
 
 @pytest.mark.parametrize("name", [name for name in MODULES if load(name).proved])
 def test_stored_mutants_still_fail_the_proof(name):
-    tester, analysis = MutationTester(load(name), timeout_ms=PATIENT_MS), stored_analyses(FOLDER)[name]
+    tester, analysis = MutationTester(load(name), timeout_ms=PATIENT_MS), stored_analyses()[name]
     results = {result.part: result for result in analysis.mutants if result.by == "proof"} if analysis else {}
     killed = [mutant for mutant in mutants(load(name)) if mutant.part in results]
     for mutant in killed[::EVERY]:
@@ -85,7 +78,7 @@ def test_stored_mutants_still_fail_the_proof(name):
 @pytest.mark.nightly
 @pytest.mark.parametrize("name", MODULES)
 def test_the_stored_mutation_results_are_right(name):
-    tester, analysis = MutationTester(load(name)), stored_analyses(FOLDER)[name]
+    tester, analysis = MutationTester(load(name)), stored_analyses()[name]
     found = [tester.test(mutant) for mutant in mutants(load(name))]
     assert [(one.part, one.by) for one in found] == [(one.part, one.by) for one in analysis.mutants]
 
@@ -93,7 +86,7 @@ def test_the_stored_mutation_results_are_right(name):
 @pytest.mark.nightly
 @pytest.mark.parametrize("name", [name for name in MODULES if load(name).proved])
 def test_the_stored_dependencies_are_sufficient(name):
-    prover, dependencies = Prover(load(name)), stored_analyses(FOLDER)[name].dependencies
+    prover, dependencies = Prover(load(name)), stored_analyses()[name].dependencies
     formulas = {one.name: one.formula for one in prover.model.invariants}
     for one in obligations(prover.model):
         if one.kind == "consecution":

@@ -1,13 +1,8 @@
-"""The reference page of the configs is up to date."""
+"""The reference page of the configs is complete."""
 
 from tools import config_reference
 
 from tautolog.core.configs import definitions
-
-
-def test_page_is_up_to_date():
-    page = config_reference.PAGE.read_text(encoding="utf-8")
-    assert page == config_reference.render(), "run python -m tools.config_reference"
 
 
 def test_every_config_has_a_row():

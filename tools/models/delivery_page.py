@@ -19,7 +19,8 @@ from tautolog_spec.models.delivery.invariants import GUARANTEES
 
 HEAD = """# Delivery guarantees of a worker
 
-*Generated from the model [`delivery`](models/delivery.md), its proofs and its explorations.*
+*Generated from the model [`delivery`](models/delivery.md), its proofs and its explorations. The proofs are about the model of each design,
+not about the code of `tautolog.worker`.*
 
 A worker reads a partition, applies the effect of each record to a sink, and commits offsets. It may crash between any two steps. It may
 also lose the partition without knowing it. Its guarantees depend on where it stores its deduplication keys.
@@ -42,7 +43,7 @@ ADVICE = """## Which design should I use?
 
 MISTAKES = """## Mistakes that break the inbox too
 
-The inbox keeps every guarantee. These mistakes violate one of them. Keep the deduplication keys for longer than any worker can be paused,
+In the model, the inbox keeps every guarantee. These mistakes violate one of them. Keep the deduplication keys for longer than any worker can be paused,
 and for longer than the committed offset can be reset."""
 
 

@@ -10,7 +10,10 @@ from tautolog_spec.bugs import BUGS
 from tautolog_spec.language.lint import cycles
 from tautolog_spec.language.models import Action, Invariant, Model
 from tautolog_spec.language.words import formula_text, update_text
+from tautolog_spec.models import load
 from tautolog_spec.models.requests import REQUESTS
+from tools.markdown import table
+from tools.models.stored import stored_analyses
 
 OVERVIEW = """# Proved, explored, simulated
 
@@ -23,7 +26,8 @@ OVERVIEW = """# Proved, explored, simulated
   question whether the broker behaves like the model, and for everything that the models leave out: bytes on disk, timers, network frames,
   clients.
 
-Proofs and explorations are about the model, not about the running broker. `tautolog conform` compares a recorded trace with a model."""
+Proofs and explorations are about the model, not about the running broker. `tautolog conform` compares a recorded trace with a model.
+Such a [trace](../../reference/traces.md) is a sample of a run, and it ends where the broker does something that the model leaves out."""
 
 MUTATIONS = """# Mutation tests of the models
 
@@ -49,15 +53,26 @@ one conjunct of a guard, or one update. The columns of the table are the checks:
 STALE = "*This analysis is of an earlier version of the model.*"
 
 
+def render() -> dict[str, str]:
+    """The pages that need no proof, by their path in `docs/`."""
+    known = [(load(name), analysis) for name, analysis in stored_analyses().items()]
+    return {
+        **{f"explanation/models/{model.name}.md": model_page(model, analysis) for model, analysis in known},
+        "explanation/models/README.md": overview([model for model, _ in known]),
+        "explanation/mutations.md": mutation_page(known),
+    }
+
+
 def model_page(model: Model, analysis: Analysis | None = None) -> str:
     """The page of one model."""
     parts = [
         f"# {model.title}",
-        f"*Model `{model.name}`. This page is generated from the model.*",
+        f"*Model `{model.name}`. This page is generated from the model. Its claims are [about the model](README.md), not about the "
+        "running code.*",
         model.description.strip(),
         *_claims(model),
         "## Variables",
-        _table(
+        table(
             ("relation", "kind", "meaning"),
             [(f"`{one}`", one.kind.value, one.meaning) for one in model.relations],
         ),
@@ -78,7 +93,7 @@ def model_page(model: Model, analysis: Analysis | None = None) -> str:
         parts += [
             "## Bugs in this model",
             "`tautolog bugs FIX` describes a bug and finds its shortest trace.",
-            _table(columns, rows),
+            table(columns, rows),
         ]
     if model.proved and analysis is not None and analysis.dependencies:
         parts += ["## Structure of the proof", *_dependencies(model, analysis)]
@@ -88,14 +103,15 @@ def model_page(model: Model, analysis: Analysis | None = None) -> str:
 
 
 def _claims(model: Model) -> list[str]:
-    safety = sum(one.is_safety for one in model.invariants)
+    count = sum(one.is_safety for one in model.invariants)
+    safety = f"{count} safety guarantee{'s' * (count != 1)}"
     if model.proved:
         text = (
-            f"**Proved** for any number of elements of every sort: {safety} guarantees. The conjunction of "
+            f"**Proved** for any number of elements of every sort: {safety}. The conjunction of "
             f"{len(model.invariants)} invariants is inductive; this takes {_obligations(model)} obligations."
         )
     else:
-        text = f"**Explored**, not proved: {safety} guarantees."
+        text = f"**Explored**, not proved: {safety}."
     rows = [
         (
             ", ".join(f"{name} = {number}" for name, number in one.bounds.items()),
@@ -110,7 +126,7 @@ def _claims(model: Model) -> list[str]:
     return [
         text,
         "Explored instances:",
-        _table(("bounds", "distinct states", "depth", "tested", "checks"), rows),
+        table(("bounds", "distinct states", "depth", "tested", "checks"), rows),
         f"Fixes: {fixes}.",
     ]
 
@@ -146,7 +162,7 @@ def _dependencies(model: Model, analysis: Analysis) -> list[str]:
     return [
         words,
         *drawn,
-        _table(("invariant", "needs", "needed by"), rows),
+        table(("invariant", "needs", "needed by"), rows),
     ]
 
 
@@ -171,14 +187,9 @@ def _alternations(model: Model) -> list[str]:
         return ["The quantifier alternations form no cycle. So every obligation is decidable."]
     listed = "\n".join(f"- {edge}" for edge in edges)
     return [
-        "These quantifier alternations form a cycle. So decidability is not guaranteed, although z3 answers every query:",
+        "These quantifier alternations form a cycle. So decidability is not guaranteed, although z3 answers each obligation of this model:",
         listed,
     ]
-
-
-def _table(columns: tuple[str, ...], rows: Sequence[tuple[object, ...]]) -> str:
-    head = f"| {' | '.join(columns)} |\n|{'---|' * len(columns)}"
-    return "\n".join([head, *(f"| {' | '.join(map(str, row))} |" for row in rows)])
 
 
 def overview(models: list[Model]) -> str:
@@ -194,7 +205,7 @@ def overview(models: list[Model]) -> str:
         )
         for model in models
     ]
-    table = _table(
+    statuses = table(
         ("model", "title", "status", "obligations", "states of the largest instance", "quantifier cycle"), rows
     )
     guarantees = [
@@ -214,10 +225,10 @@ def overview(models: list[Model]) -> str:
         for model in models
         for one in model.liveness
     ]
-    listed = _table(("model", "guarantee", "description", "status", "source"), guarantees)
+    listed = table(("model", "guarantee", "description", "status", "source"), guarantees)
     every = sum(_obligations(model) for model in models if model.proved)
     closing = (
-        f"The nightly tests check all {every:,} obligations. The answer `unknown` counts as a failure. "
+        f"The tests, with the nightly ones, check all {every:,} obligations. The answer `unknown` counts as a failure. "
         "[Mutation tests](../mutations.md) show which check needs which part of a model."
     )
     steps = [
@@ -225,9 +236,9 @@ def overview(models: list[Model]) -> str:
         for name, requests in REQUESTS.items()
         for act, request in requests.items()
     ]
-    requests = _table(("model", "action", "request or step in Kafka"), steps)
+    requests = table(("model", "action", "request or step in Kafka"), steps)
     return (
-        f"{OVERVIEW}\n\n{table}\n\n{closing}\n\n## All guarantees\n\n{listed}\n\n"
+        f"{OVERVIEW}\n\n{statuses}\n\n{closing}\n\n## All guarantees\n\n{listed}\n\n"
         f"## Actions and Kafka requests\n\n{requests}\n"
     )
 
@@ -246,7 +257,7 @@ def mutation_page(known: list[tuple[Model, Analysis | None]]) -> str:
         counted = [sum(result.by == check for result in results) for check in checks]
         rows.append((f"[{model.name}](models/{model.name}.md)", len(results), *counted, _score(model, results)))
     columns = ("model", "parts", *checks[:-1], "redundant", "explained")
-    parts = [MUTATIONS, _table(columns, rows)]
+    parts = [MUTATIONS, table(columns, rows)]
     for model, analysis in known:
         parts.append(f"## {model.name}")
         if analysis is None:
@@ -255,10 +266,9 @@ def mutation_page(known: list[tuple[Model, Analysis | None]]) -> str:
         if analysis.fingerprint != fingerprint(model):
             parts.append(STALE)
         listed = [
-            (f"`{_cell(result.part)}`", result.by or "redundant", _cell(_evidence(model, result)))
-            for result in analysis.mutants
+            (f"`{result.part}`", result.by or "redundant", _evidence(model, result)) for result in analysis.mutants
         ]
-        parts.append(_table(("part", "check", "result without the part"), listed))
+        parts.append(table(("part", "check", "result without the part"), listed))
     return "\n\n".join(parts) + "\n"
 
 
@@ -283,7 +293,3 @@ def _evidence(model: Model, result: MutantResult) -> str:
             return f"{result.what} ({bounds}).{reason}"
         case _:
             return f"{result.what}, {result.steps} steps ({bounds})"
-
-
-def _cell(text: str) -> str:
-    return text.replace("|", "\\|")

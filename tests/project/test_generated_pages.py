@@ -1,0 +1,62 @@
+"""The generated pages are current and complete."""
+
+import re
+from importlib import import_module
+
+import click
+import pytest
+from tools import api_reference, cli_reference, markdown, pages, python_reference
+
+from tautolog.cli.main import tautolog
+from tautolog.core import api
+
+
+def test_pages_are_current():
+    stale = [name for name, text in pages.render().items() if (pages.DOCS / name).read_text(encoding="utf-8") != text]
+    assert stale == [], "run python -m tools"
+
+
+def test_docs_hold_no_data_of_the_models():
+    assert list((pages.DOCS / "explanation").rglob("*.json")) == []
+
+
+def test_page_names_every_served_api():
+    assert api_reference.render().count("\n## ") == len(api.CLIENTS + api.CONTROLLER)
+
+
+def test_each_option_is_in_the_section_of_its_command_unless_it_is_hidden():
+    sections = dict(re.findall(r"^##+ (.+?)\n(.+?)(?=^##|\Z)", cli_reference.render(), re.MULTILINE | re.DOTALL))
+    waiting, seen = [("tautolog", tautolog)], []
+    while waiting:
+        path, command = waiting.pop()
+        assert (path not in sections) == command.hidden, path
+        if command.hidden:
+            continue
+        listed = " ".join(re.findall(r"^\| (.+?) \|", sections[path], re.MULTILINE))
+        for option in (one for one in command.params if isinstance(one, click.Option)):
+            assert set(option.opts).issubset(re.findall(r"-[\w-]+", listed)) != option.hidden, (path, option.opts)
+            seen.append(option)
+        if isinstance(command, click.Group):
+            waiting += [(f"{path} {name}", command.get_command(None, name)) for name in command.list_commands(None)]
+    assert len(seen) > 97
+
+
+@pytest.mark.parametrize("package", ["tautolog.worker", "tautolog.testing", "tautolog_checkers"])
+def test_each_exported_name_is_described(package):
+    page = (pages.DOCS / "reference/python.md").read_text(encoding="utf-8")
+    assert package in python_reference.PUBLIC
+    assert [name for name in import_module(package).__all__ if f"### `{package}.{name}`" not in page] == []
+
+
+def test_guides_import_only_described_names():
+    page = (pages.DOCS / "reference/python.md").read_text(encoding="utf-8")
+    guides = "\n".join(path.read_text(encoding="utf-8") for path in pages.DOCS.rglob("*.md"))
+    imports = re.findall(r"^ *from (tautolog\S*) import (.+)", guides, re.MULTILINE)
+    used = {f"{module}.{name}" for module, names in imports for name in names.split(", ")}
+    assert used
+    assert [name for name in used if f"### `{name}`" not in page] == []
+
+
+def test_help_texts_do_not_break_a_table():
+    row = markdown.table(("a", "b"), [("`[x|y]`", markdown.prose("<b> a*b\n`c*` | d"))]).splitlines()[-1]
+    assert row == r"| <code>[x&#124;y]</code> | &lt;b> a\*b `c*` &#124; d |"

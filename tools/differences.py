@@ -1,0 +1,208 @@
+"""Renders `docs/reference/differences.md`: the differences that the conformance tests allow, and those that no conversation shows."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from tests.conformance.differences import DIFFERENCES
+
+
+class Other(NamedTuple):
+    """A difference that no conversation shows, in most cases because Apache Kafka does not answer."""
+
+    case: str
+    tautolog: str
+    kafka: str
+
+
+OTHERS: dict[str, list[Other]] = {
+    "Records": [
+        Other(
+            "A compressed batch above 8 KiB with a plausible header",
+            "stored without reading its records",
+            "reads all records",
+        ),
+        Other("`flush.ms` without `log.flush.scheduler.interval.ms`", "works", "needs both"),
+        Other("Records inside a compressed batch", "are validated if the topic is compacted", "are always validated"),
+        Other("`max.decompressed.message.bytes`", "limits new records", "also stops compaction and searches by time"),
+        Other("Produce without records (null)", "INVALID_RECORD", "never answers"),
+        Other("One partition twice in a Produce request", "appends both batches", "appends only the second one"),
+        Other(
+            "The first batch of a producer gets a temporary error, and the second one is under way",
+            "refuses the second batch until the first one comes again, for at most a minute; another broker can still append it",
+            "can append the second batch; then the first one is lost (KAFKA-15591)",
+        ),
+        Other("Fetch, at the size limit", "ends with a whole batch", "cuts the last batch, and clients drop the rest"),
+        Other(
+            "The disk is full",
+            "writes fail and reads work; the broker keeps its partitions, and stops when another node starts an election",
+            "the broker stops",
+        ),
+    ],
+    "Logins": [
+        Other("Anonymous clients of a cluster with users", "need `allow.anonymous.listeners`", "are served"),
+        Other("The first user, if no client could connect afterwards", "POLICY_VIOLATION", "is created"),
+        Other("PLAIN without users in `sasl.jaas.config`", "accepts the SCRAM users", "accepts nobody"),
+        Other("A frame before the login", "has at most 64 KB", "has at most 512 KB by default"),
+        Other("A changed file with a certificate", "is used at once", "is used after a change of the config"),
+        Other("Rare attributes in a subject", "have a name, such as `emailAddress=`", "have a number and a hex value"),
+    ],
+    "Permissions and limits": [
+        Other(
+            "A request beyond one of the [limits](limits.md)", "refused as that page says", "has other limits, or none"
+        ),
+        Other("A permission ends while a fetch waits", "TOPIC_AUTHORIZATION_FAILED", "this fetch still gets records"),
+        Other("A peer without ClusterAction on the listener for nodes", "closes the connection", "checks each request"),
+        Other("A connection above `max.connections` or a creation rate", "is closed", "has to wait"),
+        Other("A host name in `max.connections.per.ip.overrides` or a quota", "is refused", "is resolved"),
+    ],
+    "Consumer groups": [
+        Other("A request describes a group or a transaction twice", "one result", "one for each entry"),
+        Other("The first FindCoordinator", "creates the offsets topic, then answers", "COORDINATOR_NOT_AVAILABLE once"),
+        Other(
+            "A member sends a second JoinGroup or SyncGroup, or leaves",
+            "the first request gets an error",
+            "the first request gets no answer",
+        ),
+        Other("A JoinGroup names one protocol twice", "counts it once", "refuses all other members"),
+        Other("A static member restarts in a full group", "gets its place back", "GROUP_MAX_SIZE_REACHED"),
+        Other(
+            "A static member restarts with another subscription",
+            "the group knows it at once",
+            "the group knows it after the next rebalance",
+        ),
+        Other(
+            "A member id from MEMBER_ID_REQUIRED together with an instance id",
+            "UNKNOWN_MEMBER_ID",
+            "UNKNOWN_SERVER_ERROR",
+        ),
+        Other(
+            "A member subscribes with a new regular expression",
+            "the next heartbeat finds the topics",
+            "a thread finds the topics in the background",
+        ),
+        Other(
+            "A member subscribes with a regular expression, but the package `google-re2` is not installed",
+            "INVALID_REGULAR_EXPRESSION",
+            "cannot happen",
+        ),
+        Other(
+            "An offset or a group cannot be written", "COORDINATOR_NOT_AVAILABLE, so clients retry", "the broker stops"
+        ),
+    ],
+    "Share groups": [
+        Other(
+            "Topic `__share_group_state`", "is compacted", "is not compacted; old records are deleted in another way"
+        ),
+        Other(
+            "ShareFetch names an unknown topic id",
+            "UNKNOWN_TOPIC_ID for this topic",
+            "UNKNOWN_SERVER_ERROR for this request and all later ones of the session",
+        ),
+        Other(
+            "The dead-letter topic is not available",
+            "tries until the dead letter is written; the start offset waits",
+            "tries at most five times, and then archives the record without a dead letter",
+        ),
+        Other(
+            "The dead-letter topic refuses the timestamp, because the clocks of two brokers differ",
+            "tries until the dead letter is written; the start offset waits",
+            "archives the record without a dead letter",
+        ),
+        Other("ShareFetch with an unknown acquire mode", "acquires whole batches", "UNKNOWN_SERVER_ERROR"),
+    ],
+    "Streams groups": [
+        Other(
+            "The assignor `sticky`", "has the same goals, but can choose other tasks for a member", "has its own order"
+        ),
+        Other(
+            "`streams.rack.aware.assignment.tags`",
+            "standby tasks prefer members with other values of the tags",
+            "only reports missing tags",
+        ),
+        Other(
+            "A heartbeat has an old epoch or old tasks, because an answer was lost",
+            "sends the assignment again",
+            "sends it only if it changes again",
+        ),
+        Other(
+            "A member commits with its current epoch for a task that it does not have",
+            "STALE_MEMBER_EPOCH",
+            "accepts the commit",
+        ),
+        Other(
+            "Several subtopologies write one repartition topic",
+            "the largest one decides the number of partitions",
+            "one of them decides it",
+        ),
+    ],
+    "Administration": [
+        Other(
+            "A request of a node with a quorum epoch of 2^30 or more that is not the next one",
+            "INVALID_REQUEST",
+            "has no such limit",
+        ),
+        Other("CreatePartitions with more than 10,000 partitions", "POLICY_VIOLATION", "does not answer for minutes"),
+        Other("Metadata 12-13 for a topic without name and id", "INVALID_REQUEST", "UNKNOWN_SERVER_ERROR"),
+        Other("AlterConfigs names a resource twice", "INVALID_REQUEST", "never answers"),
+        Other(
+            "A new number of threads in a dynamic config",
+            "is accepted",
+            "must be between half and twice the old number",
+        ),
+        Other(
+            "Metadata lists a broker that was killed",
+            "for 3 more seconds: librdkafka then finds the new leader sooner",
+            "never",
+        ),
+        Other(
+            "Metadata for a topic whose leader has just crashed",
+            "this answer and the next ones of the connection wait for the next leader, for at most one second",
+            "names the crashed leader",
+        ),
+        Other(
+            "UpdateFeatures lowers `metadata.version`, or sets `transaction.version` or `eligible.leader.replicas.version` to 0",
+            "INVALID_UPDATE_VERSION",
+            "lowers it, if the request permits this and no metadata is lost",
+        ),
+        Other(
+            "UnregisterController for a voter",
+            "INVALID_REQUEST: RemoveRaftVoter also unregisters it",
+            "unregisters it, unless it is active",
+        ),
+        Other(
+            "UnregisterBroker for a running broker",
+            "the broker registers again at once",
+            "the broker registers again after its next start",
+        ),
+        Other("Broker loggers", "one, named `root`", "one for each class"),
+    ],
+}
+"""Heading -> differences."""
+
+HEAD = """# Differences from Apache Kafka
+
+This page lists the cases in which Tautolog answers differently from Apache Kafka 4.4.0. [Compatibility](compatibility.md) lists the
+features that are missing. [Supported APIs](apis.md) has more details for each request.
+
+The page is generated by `python -m tools` from `tools/differences.py` and `tests/conformance/differences.py`.
+"""
+
+RECORDED = """
+## In recorded conversations
+
+The tests hold these conversations with both brokers and allow only these differences:
+
+| conversation | field | difference |
+|---|---|---|
+"""
+
+
+def render() -> str:
+    """Return the page."""
+    parts = [HEAD]
+    for heading, others in OTHERS.items():
+        parts += [f"\n## {heading}\n\n| case | Tautolog | Apache Kafka |\n|---|---|---|\n"]
+        parts += [f"| {other.case} | {other.tautolog} | {other.kafka} |\n" for other in others]
+    parts += [RECORDED, *(f"| `{d.conversation}` | `{d.path}` | {d.reason} |\n" for d in DIFFERENCES)]
+    return "".join(parts)

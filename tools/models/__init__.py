@@ -1,0 +1,1 @@
+"""Generators of the pages about the formal models."""

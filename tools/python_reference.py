@@ -1,0 +1,173 @@
+"""Renders `docs/reference/python.md` from the signatures and docstrings of the public names."""
+
+from __future__ import annotations
+
+import ast
+import enum
+import inspect
+import re
+import textwrap
+from collections.abc import Iterator
+from importlib import import_module
+from typing import Any
+
+from tools.markdown import prose, table
+
+PUBLIC = {
+    "tautolog.worker": "Handlers in a consumer group. Guide: [write a worker](../how-to/write-a-worker.md).",
+    "tautolog.testing": "Tests of your application, with [real brokers](../how-to/test-my-application.md) or "
+    "[in the simulator](../how-to/simulate-my-application.md).",
+    "tautolog_checkers": "Checks a [history](histories.md), as [`tautolog check`](checkers.md) does.",
+    "tautolog.campaign": "Runs of the simulator, as [`tautolog simulate`](../how-to/simulate.md) makes them.",
+    "tautolog_spec": "The [formal models](models.md) and the catalogue of bugs, as data.",
+    "tautolog_modelcheck": "Proves and explores a [model](models.md), as `tautolog prove` and `tautolog explore` do.",
+}
+"""Package -> what it is for. It offers the names in its `__all__`, and those in `MORE`."""
+
+MORE = {
+    "tautolog_checkers": ["linearizability.operations.ILLEGAL", "linearizability.operations.UNKNOWN"],
+    "tautolog.campaign": ["profiles.PROFILES", "run.run_seed"],
+    "tautolog_spec": ["models.MODULES", "models.load", "bugs.BUGS", "bugs.find_bug"],
+    "tautolog_modelcheck": ["prove.obligations.prove", "explore.search.explore"],
+}
+
+HANDED_OUT = {
+    "tautolog.worker": ["tautolog.worker.message.Outbox"],
+    "tautolog.testing": [
+        "tautolog.testing.run.Settings",
+        "tautolog.testing.brokers.Brokers",
+        "tautolog.testing.last_read.Record",
+        "tautolog.testing.world.SimulatedWorld",
+        "tautolog.testing.world.Kafka",
+        "tautolog.testing.hosts.Host",
+        "tautolog.testing.redis.Redis",
+    ],
+    "tautolog_checkers": ["tautolog_checkers.verdict.Anomaly"],
+    "tautolog.campaign": ["tautolog.campaign.run.Result"],
+    "tautolog_modelcheck": ["tautolog_modelcheck.explore.search.Exploration"],
+}
+"""Classes whose objects a program gets but does not create."""
+
+INTERNAL = {
+    "Kafka": {"begin_test", "end_test", "begin_shared_test", "end_shared_test", "report", "carry_out"},
+    "Message": {"restore"},
+    "Outbox": {"seal"},
+    "Host": {"process"},
+}
+"""Class -> the members that only Tautolog calls."""
+
+HEAD = """\
+# Python modules
+
+Only the packages in this table are public. This page describes the names that programs use. The other modules of `tautolog`, such as
+`core`, `net` and `sim`, can change in any release. The page is generated from the docstrings by `python -m tools`.
+"""
+SECTION = re.compile(r"^(Args|Attributes|Returns|Yields|Raises):\n((?: {4}.*\n?)+)", re.MULTILINE)
+WIDTH = 100
+
+
+def render() -> str:
+    """Return the page."""
+    rows = [(f"[`{package}`](#{package.replace('.', '')})", purpose) for package, purpose in PUBLIC.items()]
+    parts = [table(("package", "what it is for"), rows)]
+    for package, purpose in PUBLIC.items():
+        parts += [f"## {package}", purpose]
+        for name in [*getattr(import_module(package), "__all__", ()), *MORE.get(package, ())]:
+            parts += [f"### `{package}.{name}`", *_entry(f"{package}.{name}")]
+        for path in HANDED_OUT.get(package, ()):
+            parts += [f"### `{path}`", "*Tautolog creates the objects of this class. You need not import it.*"]
+            parts += _entry(path, created=False)
+        if package == "tautolog.testing":
+            parts += ["### Fixtures of pytest", _fixtures()]
+    return HEAD + "".join(f"\n{part}\n" for part in parts if part)
+
+
+def _entry(path: str, *, created: bool = True) -> Iterator[str]:
+    module, _, name = path.rpartition(".")
+    found = getattr(import_module(module), name)
+    if not callable(found):
+        yield _constant(module, name, found)
+        return
+    node = _definition(found)
+    if isinstance(node, ast.ClassDef):
+        yield from _class(node, found, created=created)
+    else:
+        yield from (_signature(node, name), _docstring(node))
+
+
+def _definition(found: Any) -> ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef:
+    """The source of a class or function. It has the annotations as they are written, without the names of modules."""
+    kinds = (ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
+    return next(one for one in _statements(found.__module__) if isinstance(one, kinds) and one.name == found.__name__)
+
+
+def _statements(module: str) -> list[ast.stmt]:
+    return ast.parse(inspect.getsource(import_module(module))).body
+
+
+def _class(node: ast.ClassDef, found: type, *, created: bool) -> Iterator[str]:
+    methods = [one for one in node.body if isinstance(one, ast.FunctionDef | ast.AsyncFunctionDef)]
+    bases = f"({', '.join(map(ast.unparse, node.bases))})" if node.bases else ""
+    fields = [ast.unparse(one).partition(" = ")[0] for one in node.body if isinstance(one, ast.AnnAssign)]
+    fields += [one.name for one in found] if issubclass(found, enum.Enum) else []
+    yield "\n    ".join([f"```python\nclass {node.name}{bases}", *(one for one in fields if one[0] != "_")]) + "\n```"
+    yield _docstring(node)
+    for method in methods:
+        if method.name == "__init__" and created:
+            yield from (_signature(method, node.name), _docstring(method))
+    hidden = INTERNAL.get(node.name, set())
+    for method in methods:
+        if not method.name.startswith("_") and method.name not in hidden and ast.get_docstring(method):
+            yield from (f"#### `{node.name}.{method.name}`", _signature(method, method.name), _docstring(method))
+
+
+def _signature(node: ast.FunctionDef | ast.AsyncFunctionDef, name: str) -> str:
+    returns = "None" if node.returns is None else ast.unparse(node.returns)
+    if any(ast.unparse(one).endswith("property") for one in node.decorator_list):
+        return f"```python\n{name}: {returns}\n```"
+    if any(ast.unparse(one).endswith("composite") for one in node.decorator_list):
+        returns = f"SearchStrategy[{returns}]"
+    node.args.args = [
+        one for one in node.args.args if one.arg not in {"self", "cls", "draw"}
+    ]  # Hypothesis gives `draw`
+    start = f"{'async ' * isinstance(node, ast.AsyncFunctionDef)}{name}("
+    end = ")" if node.name == "__init__" else f") -> {returns}"
+    arguments = re.sub(r"(?<=\S)=(?=\S)", " = ", ast.unparse(node.args))
+    if len(start + arguments + end) > WIDTH:
+        arguments = "".join(f"\n    {one}," for one in re.split(r", (?=\*|\w+: )", arguments)) + "\n"
+    return f"```python\n{start}{arguments}{end}\n```"
+
+
+def _docstring(node: ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef) -> str:
+    """A docstring in Google's style as Markdown. Its sections become tables, and its examples become code."""
+    text = SECTION.sub(
+        lambda found: _section(found[1], textwrap.dedent(found[2])) + "\n", ast.get_docstring(node) or ""
+    )
+    paragraphs = text.strip().split("\n\n")
+    return "\n\n".join(f"```python\n{one}\n```" if one.startswith(">>>") else one for one in paragraphs)
+
+
+def _section(title: str, text: str) -> str:
+    if title in {"Returns", "Yields"}:
+        return f"{title}: {prose(text)}"
+    entries = [entry.partition(": ") for entry in re.split(r"\n(?=\S)", text.strip())]
+    columns = {"Args": ("argument", "meaning"), "Attributes": ("attribute", "meaning"), "Raises": ("raises", "when")}
+    return table(columns[title], [(f"`{name}`", prose(meaning)) for name, _, meaning in entries if name != "draw"])
+
+
+def _constant(module: str, name: str, value: Any) -> str:
+    """The string below the assignment, and the keys of a dictionary."""
+    body = _statements(module)
+    at = next(at for at, one in enumerate(body) if re.match(rf"{name}\b", ast.unparse(one)))
+    text = ast.literal_eval(ast.unparse(body[at + 1]))
+    keys = f" The keys: {', '.join(f'`{key}`' for key in value)}." if isinstance(value, dict) else ""
+    return prose(text) + keys
+
+
+def _fixtures() -> str:
+    rows = [
+        (f"`{one.name}`", prose(ast.get_docstring(one) or ""))
+        for one in _statements("tautolog.testing.plugin")
+        if isinstance(one, ast.FunctionDef) and one.name.startswith("kafka")
+    ]
+    return table(("fixture", "gives"), rows)
