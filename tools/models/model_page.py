@@ -67,8 +67,7 @@ def model_page(model: Model, analysis: Analysis | None = None) -> str:
     """The page of one model."""
     parts = [
         f"# {model.title}",
-        f"*Model `{model.name}`. This page is generated from the model. Its claims are [about the model](README.md), not about the "
-        "running code.*",
+        f"*Model `{model.name}`. This generated page makes claims [about the model](README.md), not about the running code.*",
         model.description.strip(),
         *_claims(model),
         "## Variables",

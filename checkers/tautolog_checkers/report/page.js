@@ -63,7 +63,9 @@
   option($("anomaly"), "", "every class");
   scene.classes.forEach((c) => option($("anomaly"), c.name, `${c.name} (${c.count})`));
   for (const [id, needed] of [["key", keys.length], ["axis", seconds], ["anomaly", scene.classes.length]]) $(id).parentElement.hidden = !needed;
-  for (const id of ["grid", "gridtitle", "gridlegend"]) $(id).hidden = !parts.length;
+  const records = ["gridtitle", "grid", "gridlegend"].map($);
+  for (const element of records) element.hidden = !parts.length;
+  if (scene.headline.offsets.length) $("rowstitle").before(...records);  // many lanes would push the record off the first screen
 
   const css = (name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();
   let paint = {};
@@ -311,6 +313,10 @@
     }
     pen.save(); pen.beginPath(); pen.rect(gutter, 0, width - gutter, height); pen.clip();
     shade(pen, width, height);
+    for (const [from, to, who] of scene.down) {
+      const x = Math.max(gutter, xOf(at(from) + tick / 2, width)) + 6, text = who + " is down";
+      if (x + pen.measureText(text).width < xOf(at(to), width)) pen.fillText(text, x, 10);
+    }
     for (const [, mark] of scene.marks) {
       if (at(mark) < view.from || at(mark) > view.to) continue;
       pen.fillStyle = paint.mark; pen.globalAlpha = 0.25; pen.fillRect(xOf(at(mark) + tick / 2, width), 0, 1, height);

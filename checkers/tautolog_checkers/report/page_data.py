@@ -182,7 +182,8 @@ def _marks(events: list[tuple[int, Event]]) -> dict[str, Any]:
         if event.f == "kill":
             killed.setdefault(text_of(event.value), position)
         elif event.f == "restart" and text_of(event.value) in killed:
-            down.append([killed.pop(text_of(event.value)), position])
+            who = event_text(event, share).removeprefix(event.f).strip()
+            down.append([killed.pop(text_of(event.value)), position, who or "a process"])
     return {"lanes": list(names), "marks": marks, "down": down}
 
 

@@ -42,7 +42,8 @@ def event_text(event: Event, limit: int = 80) -> str:
     """Describe an event of the system: `kill broker-1`."""
     if event.value is None:
         return event.f
-    return f"{event.f} {cut(event.value if isinstance(event.value, str) else text_of(event.value), limit)}"
+    names = event.value if isinstance(event.value, list) else [event.value]
+    return f"{event.f} {cut(', '.join(name if isinstance(name, str) else text_of(name) for name in names), limit)}"
 
 
 def text_of(value: Any) -> str:

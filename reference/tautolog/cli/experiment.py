@@ -20,26 +20,17 @@ from tautolog.extras import how_to_install
 if TYPE_CHECKING:
     from tautolog.experiments.experiment import Experiment, Row, Settings
 
-PAGE = """<!doctype html>
-<html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
-<title>{title}</title>
-<style>
-:root {{ color-scheme: light dark; }}
-body {{ max-width: 900px; margin: 2rem auto; padding: 0 1rem; font: 15px/1.5 system-ui, sans-serif; }}
-table {{ border-collapse: collapse; font-size: 13px; }} .wide {{ overflow-x: auto; }}
-td, th {{ padding: 3px 14px 3px 0; text-align: left; vertical-align: bottom; border-bottom: 1px solid #8884; }}
-td {{ white-space: nowrap; }}
-.number {{ text-align: right; font-variant-numeric: tabular-nums; }}
-</style>
-<h1>{title}</h1>
+STYLE = """body { max-width: 900px; margin: 2rem auto; padding: 0 1rem; } h1 { margin-bottom: 1rem; } h2 { font-size: 17px; }
+table { border-collapse: collapse; font-size: 13px; } .wide { overflow-x: auto; } td { white-space: nowrap; }
+td, th { padding: 3px 14px 3px 0; text-align: left; vertical-align: bottom; border-bottom: 1px solid var(--line); }
+.number { text-align: right; font-variant-numeric: tabular-nums; }"""
+BODY = """<h1>{title}</h1>
 {chart}
 <h2>What follows</h2>
 <ul>{advice}</ul>
 <h2>All results</h2>
 <div class="wide"><table>{table}</table></div>
-<p>Made by <code>{command}</code></p>
-</html>
-"""
+<p>Made by <code>{command}</code></p>"""
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
@@ -160,6 +151,8 @@ def _print(found: Experiment, rows: Sequence[Row]) -> None:
 
 
 def _page(found: Experiment, rows: Sequence[Row], command: str) -> str:
+    from tautolog_checkers.report.shell import document
+
     headline, lines = _cells(found, rows)
 
     def row(kind: str, texts: Sequence[str]) -> str:
@@ -167,13 +160,14 @@ def _page(found: Experiment, rows: Sequence[Row], command: str) -> str:
         cells = (f"<{kind}{name}>{escape(text)}</{kind}>" for name, text in zip(classes, texts, strict=True))
         return f"<tr>{''.join(cells)}</tr>"
 
-    return PAGE.format(
+    body = BODY.format(
         title=escape(found.title),
         chart=found.draw(rows),
         advice="".join(f"<li>{escape(sentence)}</li>" for sentence in found.advise(rows)),
         table="".join([row("th", headline), *(row("td", line) for line in lines)]),
         command=escape(command),
     )
+    return document(found.title, body, STYLE)
 
 
 def _write(path: Path, text: str) -> None:

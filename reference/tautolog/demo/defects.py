@@ -43,9 +43,9 @@ def unsynced_ack() -> None:
         if not path.endswith(".log") or not is_client_topic(path):
             return append(self, path, data)
         position = size(self, path) + len(held.get(path, b""))
-        held.setdefault(path, bytearray()).extend(data)
-        if len(held[path]) > HELD_BYTES:
+        if len(held.get(path, b"")) > HELD_BYTES:  # before the append, so that the newest batch is always in memory
             flush(self, path)
+        held.setdefault(path, bytearray()).extend(data)
         return position
 
     def read_both(self: FileStorage, path: str, position: int, length: int) -> Buffer:
