@@ -1,7 +1,8 @@
 """Runs one node: passes requests, timers and outcomes to it, and carries out its effects.
 
 Every input is one step of the node. After a step, each effect is carried out at once, or waits for a sync. This depends on its
-`after` (`tautolog.core.node.Durable`) and on the option `--fsync` (`Fsync`). Effects with the same `after` keep their order.
+`after` and on the option `--fsync` (`Fsync`); `tautolog.net.durability` has the rule. Effects that wait for the same kind of sync keep
+their order.
 
 The core contains the exceptions that it can survive, so one that leaves a step stops the node. So does a failed sync, because the
 content of the disk is unknown then. A stopped node gets no more input, and its effects are dropped. An exception of a connection or an
@@ -20,7 +21,6 @@ from typing import Any, Protocol
 from tautolog.core.errors import InvariantBroken, ProtocolError
 from tautolog.core.messages.api_keys import ENVELOPE
 from tautolog.core.node import (
-    METADATA_FOLDER,
     Call,
     Contained,
     Disconnect,
@@ -37,9 +37,10 @@ from tautolog.core.node import (
     Synced,
 )
 from tautolog.core.ports import Instant, StorageError, SyncFailed
+from tautolog.net.durability import SyncedStorage
 from tautolog.net.envelopes import opened
 from tautolog.net.meter import Meter
-from tautolog.net.syncs import EVERYTHING, SyncedStorage, Syncs
+from tautolog.net.syncs import Syncs
 
 
 class Fsync(StrEnum):
@@ -132,7 +133,8 @@ class Driver:
         self._interval_ms = interval_ms
         self._failed = failed
         self._loop = asyncio.get_running_loop()
-        self._syncs = Syncs(storage, self._release, self.fail)
+        self._syncs = Syncs(storage, self._release, self.fail, always=self._always)
+        self._durability = self._syncs.durability
         self._wake: asyncio.TimerHandle | None = None
         self._wake_ms = 0
         self._marks: deque[Any] = deque()
@@ -199,7 +201,7 @@ class Driver:
             delay_ms = max(0, deadline - self.now().monotonic_ms)
             self._wake = self._loop.call_later(delay_ms / 1000, self._on_wake)
         if self._always and self._storage.dirty:
-            self._syncs.begin_soon()
+            self._durability.want_all()
 
     def fail(self, error: BaseException) -> None:
         """Stop the node for good because of an error."""
@@ -292,7 +294,7 @@ class Driver:
     def _sync_again(self) -> None:
         """For `Fsync.INTERVAL`: sync the writes since the last sync."""
         if not self._stopped:
-            self._syncs.begin_soon()
+            self._durability.want_all()
             self._loop.call_later(self._interval_ms / 1000, self._sync_again)
 
     # effects
@@ -301,22 +303,12 @@ class Driver:
         """Empty the outbox. Carry out each effect now, or hold it until a sync covers it."""
         leaving: list[Effect] = []
         for effect in self._node.outbox:
-            folder = self._waits_for(effect)
-            if folder is None or not self._syncs.hold(effect, folder):
+            if not self._durability.hold(effect):
                 leaving.append(effect)
             elif type(effect) is Reply:
                 effect.token.decide()
         self._node.outbox.clear()
         self._release(leaving)
-
-    def _waits_for(self, effect: Effect) -> str | None:
-        """The folder that must be synced before this effect, or None if the effect need not wait."""
-        after = effect.after
-        if after is Durable.NOTHING:
-            return None
-        if after is Durable.METADATA:
-            return METADATA_FOLDER
-        return EVERYTHING if self._always or (type(effect) is Synced and effect.forced) else None
 
     def _release(self, effects: list[Effect]) -> None:
         """Carry out effects. `Synced` comes last, because each is a step of the node with new effects."""

@@ -19,9 +19,9 @@ from tautolog.core.node import CONTROLLERS, Peer
 from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.net.calls import Calls, Secured
 from tautolog.net.connection import Connection
+from tautolog.net.durability import SyncedStorage
 from tautolog.net.listener import Accept, Limits, Listener
 from tautolog.net.node import Driver, Fsync, Now, Say, ServedNode
-from tautolog.net.syncs import SyncedStorage
 
 LEAVE_S = 2.0
 """The maximum time that a stop waits for other nodes to take over."""

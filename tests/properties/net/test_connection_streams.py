@@ -20,7 +20,7 @@ from tautolog.core.messages.produce import (
     TopicProduceResponse,
 )
 from tautolog.core.node import Reply
-from tautolog.net.clock import now
+from tautolog.core.ports import Instant
 from tautolog.net.connection import MOST_UNSERVED, Connection
 from tautolog.net.listener import Limits, Listener
 from tautolog.net.node import Driver, Fsync
@@ -115,7 +115,13 @@ class SingleConnection:
         self.node = Node()
         say = lambda _level, text: self.lines.append(text)  # noqa: E731  # a short function
         driver = Driver(
-            self.node, Storage(), fsync=Fsync.NEVER, interval_ms=0, now=now, say=say, failed=self.lines.append
+            self.node,
+            Storage(),
+            fsync=Fsync.NEVER,
+            interval_ms=0,
+            now=lambda: Instant(0, 0),
+            say=say,
+            failed=self.lines.append,
         )
         self.listener = Listener("PLAINTEXT", driver, Limits(1 << 20), itertools.count(1).__next__)
         self.transport = Transport()

@@ -6,30 +6,29 @@ from tautolog.core.node import METADATA_FOLDER
 from tautolog.net.answers import PRODUCE, Answers, OpenRequest
 from tautolog.net.calls import Calls
 from tautolog.net.connection import Connection
+from tautolog.net.durability import Durability
 from tautolog.net.node import Driver
 from tautolog.net.receiving import ReceiveBuffer
-from tautolog.net.syncs import EVERYTHING, Syncs
+from tautolog.net.syncs import Syncs
 from tautolog.sim.disk import SimDisk
 
 from . import Bug
 
 
 def answers_do_not_wait_for_a_sync(patch):
-    real = Syncs.hold
-    patch.setattr(
-        Syncs, "hold", lambda self, effect, folder: self._data.begun > self._data.ended and real(self, effect, folder)
-    )
+    real = Durability.hold
+    patch.setattr(Durability, "hold", lambda self, effect: self._data.begun > self._data.ended and real(self, effect))
 
 
 def writes_during_a_sync_count_as_synced(patch):
-    real = Syncs._end
+    real = Durability.end
 
-    def end(self, series):
+    def end(self, series, release):
         if series is self._data:
-            self._held[EVERYTHING] = deque((0, 0, effect) for _, _, effect in self._held[EVERYTHING])
-        real(self, series)
+            self._for_all = deque((0, 0, effect) for _, _, effect in self._for_all)
+        return real(self, series, release)
 
-    patch.setattr(Syncs, "_end", end)
+    patch.setattr(Durability, "end", end)
 
 
 def failed_sync_counts_as_successful(patch):
