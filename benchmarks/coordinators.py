@@ -13,6 +13,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from benchmarks import librdkafka, raw
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatRequestTopicPartitions,
@@ -20,7 +21,7 @@ from tautolog.core.messages.consumer_group_heartbeat import (
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
 
 TIMEOUT_S = 120.0
-FIND_COORDINATOR, HEARTBEAT = (10, 3), (68, 1)
+FIND_COORDINATOR, HEARTBEAT = (api_keys.FIND_COORDINATOR, 3), (api_keys.CONSUMER_GROUP_HEARTBEAT, 1)
 STARTING = {ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR}
 RETRY_S = 0.1
 

@@ -97,11 +97,11 @@ def _run(brokers: Served, combinations: Sequence[Settings]) -> list[Row]:
     load = threading.Thread(target=_send_until, args=(stop, senders), daemon=True)
     load.start()
     try:
-        stop.wait(BEFORE_S)
+        time.sleep(BEFORE_S)
         brokers.kill(VICTIM)
-        stop.wait(DOWN_S)
+        time.sleep(DOWN_S)
         brokers.restart(VICTIM)
-        stop.wait(AFTER_S)
+        time.sleep(AFTER_S)
     finally:
         stop.set()
         load.join()

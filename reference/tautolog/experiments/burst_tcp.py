@@ -11,7 +11,6 @@ import json
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -154,11 +153,10 @@ def measure(combinations: Sequence[Settings]) -> list[Row]:
             stack.enter_context(processed(brokers, settings))
             for brokers, settings in zip(places, combinations, strict=True)
         ]
-        pause = threading.Event()
         while running := [trial for trial in trials if not trial.finished]:
             for trial in running:
                 trial.go_on()
-            pause.wait(PAUSE_S)
+            time.sleep(PAUSE_S)
         return [trial.result() for trial in trials]
 
 

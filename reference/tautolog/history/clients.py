@@ -6,6 +6,7 @@ number come from clients that were not recorded. They can be read, but nothing i
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Callable, Iterable, Iterator
 from itertools import count
@@ -13,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
-from tautolog.history.events import Lanes, event, line
+from tautolog.history.events import Lanes, event
 
 HEADER: Final = "tautolog-record"
 LAST_READ: Final = "last-read"
@@ -164,9 +165,9 @@ class History:
                 yield event(when, process, kind, function, known)
 
     def save(self) -> None:
-        """Write the events until now to `path`, if there is one."""
+        """Write the events until now to `path`, if there is one. The lines have spaces, because a person reads them after a failed test."""
         if self.path is not None:
-            self.path.write_bytes(b"".join(map(line, self.events())))
+            self.path.write_text("".join(f"{json.dumps(one)}\n" for one in self.events()), encoding="utf-8")
 
     def _add_poll(self, process: str, records: list[Received]) -> None:
         polled: dict[str, list[list[Any]]] = {}

@@ -15,6 +15,7 @@ from typing import Any, Final
 from tautolog.client import batches
 from tautolog.core.configs.broker import REPLICATION_FACTORS, BrokerConfig
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tautolog.core.messages.delete_groups import DeleteGroupsRequest
@@ -34,13 +35,13 @@ from tautolog.net.directory import fresh_id
 from tautolog.net.node import Fsync
 from tautolog.net.run import Options
 
-FETCH: Final = (1, (4, 12))
-LIST_OFFSETS: Final = (2, (5, 7))
-METADATA: Final = (3, (4, 8))
-CREATE_TOPICS: Final = (19, (5, 7))
-DELETE_TOPICS: Final = (20, (1, 5))
-LIST_GROUPS: Final = (16, (0, 4))
-DELETE_GROUPS: Final = (42, (0, 2))
+FETCH: Final = (api_keys.FETCH, (4, 12))
+LIST_OFFSETS: Final = (api_keys.LIST_OFFSETS, (5, 7))
+METADATA: Final = (api_keys.METADATA, (4, 8))
+CREATE_TOPICS: Final = (api_keys.CREATE_TOPICS, (5, 7))
+DELETE_TOPICS: Final = (api_keys.DELETE_TOPICS, (1, 5))
+LIST_GROUPS: Final = (api_keys.LIST_GROUPS, (0, 4))
+DELETE_GROUPS: Final = (api_keys.DELETE_GROUPS, (0, 2))
 """API keys, and the versions that the requests here can have."""
 CONSUMER, ANY_REPLICA = -1, -2
 """The replica ids in a request for offsets. The second one gets the end of the log."""

@@ -146,7 +146,6 @@ def test_members_share_the_partitions(broker, admin, members):
     for thread in threads:
         thread.start()
     deadline, shares = time.monotonic() + TIMEOUT_S, []
-    pause = threading.Event()
     while time.monotonic() < deadline:
         shares = [
             sorted(parts) for parts in list(owned.values())
@@ -154,7 +153,7 @@ def test_members_share_the_partitions(broker, admin, members):
         whole = sorted(p for share in shares for p in share) == list(range(6))
         if whole and len(shares) == members and all(shares) and seen == everything:
             break
-        pause.wait(0.05)
+        time.sleep(0.05)
     stop.set()
     for thread in threads:
         thread.join()

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import tautolog
+from tautolog.core.messages import api_keys
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from tautolog.core.messages.delete_topics import DeleteTopicsRequest
@@ -52,8 +53,12 @@ appender.all.name = all
 appender.all.layout.type = PatternLayout
 appender.all.layout.pattern = [%d{ISO8601}{UTC}] %p %m (%c{1})%n
 """
-PRODUCE, FETCH, CREATE_TOPICS, DELETE_TOPICS, API_VERSIONS = (0, 8), (1, 11), (19, 5), (20, 5), (18, 0)
-"""Number and version of each request."""
+PRODUCE: Final = api_keys.PRODUCE, 8
+FETCH: Final = api_keys.FETCH, 11
+CREATE_TOPICS: Final = api_keys.CREATE_TOPICS, 5
+DELETE_TOPICS: Final = api_keys.DELETE_TOPICS, 5
+API_VERSIONS: Final = api_keys.API_VERSIONS, 0
+"""The API key and the version of each request."""
 FETCH_BYTES: Final = 1 << 22
 
 
