@@ -156,9 +156,8 @@ class Follower:
         address = member.address(node_id)
         if self._left or node_id != self.leader_id or address is None:
             return
-        if (
-            self._refused
-        ):  # a leader that has resigned still answers, and must not postpone the election of the next one
+        # A leader that has resigned still answers, and must not postpone the election of the next one.
+        if self._refused:
             return
         self._expect()
         if not self._telling:
