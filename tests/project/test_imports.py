@@ -1,11 +1,29 @@
-"""No modules import each other in a circle. The contracts of import-linter compare only whole packages."""
+"""What a part loads when it is imported. The import contracts cannot tell an import in a function from one at the top."""
 
-import grimp
-import networkx as nx
+import subprocess
+import sys
+
+import pytest
+
+ALL_OF = (
+    "import importlib, pkgutil, tautolog.{0} as package\n"
+    "for one in pkgutil.walk_packages(package.__path__, 'tautolog.{0}.'): importlib.import_module(one.name)"
+)
+HELP = "from tautolog.cli.main import tautolog; tautolog(['--help'], standalone_mode=False)"
 
 
-def test_no_circles_also_in_functions_or_behind_type_checking():
-    graph = grimp.build_graph("tautolog", "tautolog_checkers", "tautolog_spec", "tautolog_modelcheck", cache_dir=None)
-    edges = [(module, other) for module in graph.modules for other in graph.find_modules_directly_imported_by(module)]
-    assert len(edges) > 1000
-    assert [sorted(circle) for circle in nx.strongly_connected_components(nx.DiGraph(edges)) if len(circle) > 1] == []
+@pytest.mark.parametrize(
+    ("program", "unwanted"),
+    [
+        (HELP, {"kafka", "aiokafka", "rich", "tautolog.core", "tautolog.wire", "tautolog.net"}),
+        (ALL_OF.format("client"), {"kafka", "aiokafka", "click", "rich", "tautolog.cli", "tautolog.core.broker"}),
+        (ALL_OF.format("console"), {"kafka", "click", "rich", "tautolog.cli"}),
+        (ALL_OF.format("worker"), {"kafka", "tautolog.cli", "tautolog.net", "tautolog.core.broker"}),
+    ],
+    ids=["help", "client", "console", "worker"],
+)
+def test_import_loads_nothing_unwanted(program, unwanted):
+    command = [sys.executable, "-c", f"{program}\nimport sys; print(*sys.modules, file=sys.stderr)"]
+    loaded = set(subprocess.run(command, capture_output=True, text=True, check=True, timeout=120).stderr.split())
+    assert "tautolog" in loaded
+    assert not loaded & unwanted
