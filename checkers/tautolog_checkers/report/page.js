@@ -94,8 +94,10 @@
     }
   };
   explain($("legend"), legend);
+  const sentAs = (type) => parts.some((p) => p.operation.some((i, r) => p.kind[r] === SENT && scene.type[i] === type));
   explain($("gridlegend"), [["ok", "sent: a bar from the call to the answer"], ["work", "processed: a dot"], ["poll", "polled: an upright line"]]
-    .filter((_, e) => parts.some((p) => p.kind.includes([SENT, PROCESSED, POLLED][e]))));
+    .filter((_, e) => parts.some((p) => p.kind.includes([SENT, PROCESSED, POLLED][e])))
+    .concat([["fail", "the send failed"], ["info", "sent, result unknown"]].filter((_, e) => sentAs(e + 1))));
 
   // ---- canvases
   const gutter = 92, laneHeight = 26;

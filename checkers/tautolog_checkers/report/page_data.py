@@ -251,9 +251,11 @@ def _partitions(kafka: KafkaHistory, number: dict[int, int], shown: set[int]) ->
         _runs(transaction, number[transaction.index], kafka, runs)
     for event in kafka.worker_events:
         if event.f in {"process", "dead-letter"} and event.type == OK:
-            runs[event.entries[0][0]].append((number[event.index], PROCESSED, event.entries[0][1], 1))
-        for key, offset, *_ in event.records if event.f == "share-fetch" else ():
-            runs[key].append((number[event.index], POLLED, offset, 1))
+            key, offset = event.entries[0]
+            assert offset is not None, "the reader refuses such an event without an offset"
+            runs[key].append((number[event.index], PROCESSED, offset, 1))
+        for record in event.records if event.f == "share-fetch" else ():
+            runs[record[0]].append((number[event.index], POLLED, record[1], 1))
     size = sum(len(log.slots) for log in kafka.partitions.values())
     limit = VALUES // max(1, size)
     every = -(-sum(map(len, runs.values())) // RUNS) or 1

@@ -15,12 +15,12 @@ from typing import Any, Final
 import attrs
 
 from tautolog import __version__
-from tautolog.campaign.drawing.watching import Watch
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Result, Run
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.protections import Protection
+from tautolog.drawing.watching import Watch
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Constant, Seeded
 from tautolog.sim.plan import Plan, PlanError, read

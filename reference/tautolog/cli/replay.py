@@ -27,12 +27,12 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
 
     Exit codes: 0 the run holds, 1 the violation comes again, 2 the result is unknown.
     """
-    from tautolog.campaign.drawing.page import render_page
-    from tautolog.campaign.drawing.watching import Watch
     from tautolog.campaign.plans import differences, known_bug, run_plan
     from tautolog.cli.models import write
     from tautolog.cli.simulate import fields, print_result
     from tautolog.core.protections import Protection
+    from tautolog.drawing.page import render_page
+    from tautolog.drawing.watching import Watch
     from tautolog.sim.plan import PlanError, read
 
     try:

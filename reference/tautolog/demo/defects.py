@@ -15,6 +15,7 @@ from tautolog.core.log.log import Log
 from tautolog.core.messages._base import Buffer
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import Appended
+from tautolog.core.partition.validation import Checked
 from tautolog.core.ports import Instant
 from tautolog.core.records.batch import Batch, assign, parse
 from tautolog.core.records.record import build, records
@@ -94,11 +95,11 @@ def silent_drop() -> None:
     append = Partition.append
     count = [0]
 
-    def dropping(self: Partition, data: Buffer | None, now: Instant) -> Appended:
+    def dropping(self: Partition, data: Buffer | None, now: Instant, checked: Checked | None = None) -> Appended:
         count[0] += 1
         if count[0] % 40 == 0 and is_client_topic(self.topic):
             return Appended(ErrorCode.NONE, self.log_end_offset, -1, self.log_start_offset)
-        return append(self, data, now)
+        return append(self, data, now, checked)
 
     _replace(Partition, append=dropping)
 

@@ -13,10 +13,10 @@ from typing import Final
 
 import attrs
 
-from tautolog.campaign.drawing.messages import DATA, Said
-from tautolog.campaign.drawing.page import render_scene
-from tautolog.campaign.drawing.scene import Moment, watched_scene
-from tautolog.campaign.drawing.watching import Message, Watch
+from tautolog.drawing.messages import DATA, Said
+from tautolog.drawing.page import render_scene
+from tautolog.drawing.scene import Moment, watched_scene
+from tautolog.drawing.watching import Message, Watch
 from tautolog.sim.faults import Fault
 from tautolog.testing.world import TEST
 from tautolog_checkers import Outcome

@@ -14,8 +14,8 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.campaign.drawing.watching import Watch
 from tautolog.core.broker import Broker
+from tautolog.drawing.watching import Watch
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import FAULTS, Fault
 from tautolog.sim.process import NodeFailed, Process

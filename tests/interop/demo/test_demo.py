@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 import re
 import subprocess
@@ -74,6 +75,16 @@ def test_each_injected_defect_is_found(name, tmp_path):
     assert result.returncode == 1, result.stdout + result.stderr
     assert "verdict: violated" in result.stdout
     assert running_brokers(tmp_path) == []
+
+
+@pytest.mark.parametrize("name", BREAKS)
+def test_each_defect_takes_the_arguments_of_the_methods_that_it_replaces(name, monkeypatch):
+    replaced = []
+    monkeypatch.setattr(defects, "_replace", lambda kind, **methods: replaced.append((kind, methods)))
+    defects.DEFECTS[name]()
+    ((kind, methods),) = replaced
+    for method, defective in methods.items():
+        inspect.signature(defective).bind(*inspect.signature(getattr(kind, method)).parameters)
 
 
 def test_folder_with_other_files_is_refused_and_not_changed(tmp_path):

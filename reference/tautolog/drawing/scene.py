@@ -5,15 +5,16 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import attrs
 
-from tautolog.campaign.drawing.messages import DATA, NOTABLE, ROUTINE, Said, api_of, said
-from tautolog.campaign.drawing.watching import METADATA, LogState, Message, Watch
-from tautolog.campaign.run import Result
+from tautolog.drawing.messages import DATA, NOTABLE, ROUTINE, Said, api_of, said
+from tautolog.drawing.watching import METADATA, LogState, Message, Watch
 from tautolog.sim.faults import FAULTS, Fault
+from tautolog.sim.plan import Plan
 from tautolog.sim.scheduler import MICROSECOND, MILLISECOND
+from tautolog_checkers import Verdict
 from tautolog_checkers.history.events import History
 from tautolog_checkers.history.jsonl import read_lines
 from tautolog_checkers.history.operations import pair
@@ -60,9 +61,29 @@ class Scene:
     """The brokers that did not run, from when, and until when."""
 
 
+class Result(Protocol):
+    """What the drawing needs of a finished run."""
+
+    @property
+    def history(self) -> bytes:
+        """The history, as JSON Lines."""
+
+    @property
+    def verdict(self) -> Verdict:
+        """The verdict of the checkers."""
+
+    @property
+    def plan(self) -> Plan:
+        """The seed, the faults and the protections that were off."""
+
+    @property
+    def virtual_ms(self) -> int:
+        """The simulated time at the end."""
+
+
 def build_scene(watch: Watch, result: Result) -> Scene:
     """Choose the content of the page for the run of a campaign."""
-    history = read_lines(result.history, Problems(f"seed {result.seed}"))
+    history = read_lines(result.history, Problems(f"seed {result.plan.seed}"))
     end_ns = _end(history)
     findings = [*_operations(history, result, watch.clients), *_violation(result, end_ns)]
     scene = watched_scene(watch, result.plan.faults, end_ns, findings)

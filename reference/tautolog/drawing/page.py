@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tautolog.campaign.drawing.scene import Scene, as_json, build_scene
-from tautolog.campaign.drawing.watching import Watch
-from tautolog.campaign.run import Result
+from tautolog.drawing.scene import Result, Scene, as_json, build_scene
+from tautolog.drawing.watching import Watch
 from tautolog_checkers import Outcome
 from tautolog_checkers.guarantees import broken_guarantee
 from tautolog_checkers.report.shell import drawn_page, plain
@@ -16,7 +15,7 @@ from tautolog_spec.bugs import find_bug
 def render_page(watch: Watch, result: Result, title: str) -> str:
     """The page of a run that was watched."""
     summary = _sentence(result) + "".join(map(_protection, result.plan.without))
-    return render_scene(build_scene(watch, result), title, result.outcome, summary)
+    return render_scene(build_scene(watch, result), title, result.verdict.outcome, summary)
 
 
 def render_scene(scene: Scene, title: str, outcome: Outcome, summary: str) -> str:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from tautolog.campaign.drawing.watching import METADATA, Message
 from tautolog.core.control import METADATA_TOPIC_ID
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.api_keys import API_VERSIONS, NAMES
 from tautolog.core.quorum.member import TOPIC
 from tautolog.core.records.record import records
+from tautolog.drawing.watching import METADATA, Message
 from tautolog.wire.codec import decode_request, decode_response
 
 FEW: Final = 3

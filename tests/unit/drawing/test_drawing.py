@@ -6,10 +6,10 @@ import re
 import pytest
 
 from support.browser import in_browser
-from tautolog.campaign.drawing.page import render_page
-from tautolog.campaign.drawing.scene import build_scene
-from tautolog.campaign.drawing.watching import Watch
 from tautolog.campaign.plans import known_bug, run_plan
+from tautolog.drawing.page import render_page
+from tautolog.drawing.scene import build_scene
+from tautolog.drawing.watching import Watch
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan
 from tautolog.sim.scheduler import MILLISECOND
