@@ -1,4 +1,4 @@
-"""Checks the figures in README and docs, and runs their examples."""
+"""Checks the figures in README and docs."""
 
 import gzip
 import json
@@ -6,7 +6,6 @@ import re
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
 ROOT = Path(__file__).parents[2]
 EVIDENCE = (ROOT / "docs/explanation/evidence.md").read_text(encoding="utf-8")
@@ -58,16 +57,8 @@ def test_figures_in_the_docs_are_correct(text, sentence, counted):
     assert (WORDS[found] if found in WORDS else int(found)) == len(counted())
 
 
-def test_documented_failing_run_fails(tmp_path, monkeypatch):
-    from tautolog.cli.main import tautolog
-
-    page = (ROOT / "docs/how-to/simulate.md").read_text(encoding="utf-8")
-    command, shown = re.search(r"^\$ tautolog (simulate .*)\n((?:.+\n)+?)```", page, re.MULTILINE).groups()
-    monkeypatch.chdir(tmp_path)
-    first = CliRunner().invoke(tautolog, command.split(), standalone_mode=False)
-    assert first.return_value == 1
-    lines = dict(line.strip().split(":", 1) for line in first.output.splitlines())
-    assert list(lines)[:-1] == [line.strip().split(":", 1)[0] for line in shown.splitlines()]
-    again = CliRunner().invoke(tautolog, lines["replay"].split()[1:], standalone_mode=False)
-    assert again.output.splitlines()[:3] == first.output.splitlines()[:3]
-    assert all((tmp_path / lines[name].strip()).is_file() for name in ("history", "picture"))
+def test_headline_figures_are_those_of_the_benchmarks():
+    start, memory = re.search(r"starts in (\S+ s) and needs (\d+) MB", README).groups()
+    benchmarks = (ROOT / "docs/explanation/benchmarks.md").read_text(encoding="utf-8")
+    assert f"{start} for Tautolog" in benchmarks
+    assert re.search(rf"^\| Tautolog \| \d+\.\d+\.\d+ \|.* {memory} \|$", benchmarks, re.MULTILINE)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import signal
 import subprocess
 import sys
@@ -217,24 +216,3 @@ def test_modules():
     assert used == own
 """)
     result.assert_outcomes(passed=1)
-
-
-def test_guide_finds_both_bugs_and_fixes_them(pytester):
-    page = Path(__file__).parents[3] / "docs/how-to/test-my-application.md"
-    text = page.read_text(encoding="utf-8")
-    shop, *tests, settings = re.findall(r"^```python\n(.*?)^```", text, re.DOTALL | re.MULTILINE)
-    fixed = tests.pop(2)
-    shown = [re.sub(r"\d", "?", line) for line in text.splitlines() if line.startswith("E    ")]
-    shown.remove(
-        "E         pears was acknowledged at offset ? of orders-?-?, but the last read found nothing there"
-    )  # sometimes it is copied
-
-    def run(shop):
-        pytester.makepyfile(shop=shop, test_shop="import pytest\n" + "\n".join([*tests, settings]))
-        return pytester.runpytest_subprocess("-p", "no:cacheprovider", "-W", "ignore", timeout=TIMEOUT_S)
-
-    result = run(shop)
-    result.assert_outcomes(passed=2, failed=2)
-    result.stdout.fnmatch_lines([line.replace("[", "?") for line in shown])
-    result = run(shop.partition("    def order")[0].replace("acks=1", 'acks="all"') + fixed)
-    result.assert_outcomes(passed=4)

@@ -1,0 +1,117 @@
+"""The files, modules, commands, options and sections that the docs name exist."""
+
+import pkgutil
+import re
+import subprocess
+import tomllib
+from importlib.util import find_spec
+from pathlib import Path
+
+import click
+import pytest
+from markdown_it import MarkdownIt
+
+from tautolog.cli.main import tautolog
+
+ROOT = Path(__file__).parents[2]
+FILES = subprocess.check_output(["git", "ls-files"], cwd=ROOT, text=True).splitlines()
+PAGES = {name: (ROOT / name).read_text("utf-8") for name in FILES if name.endswith(".md") and (ROOT / name).exists()}
+PATHS = "".join(f"/{name}\n" for name in FILES)
+EXTRAS = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["optional-dependencies"]
+TARGETS = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text("utf-8"), re.MULTILINE)
+HEADERS = {"tautolog.redriven", "tautolog.id.topic", "tautolog.original"}
+"""Headers of dead letters. They look like modules."""
+
+
+def wrong_paths(text):
+    """A path may leave out its first folders. Files that the page tells the reader to write do not count."""
+    written = re.findall(r"<!-- file: (\S+) -->", text)
+    paths = re.findall(r"`([\w-]+\.py|[\w.-]+/[\w./-]*(?:\.py|\.md|/))`", text)
+    return [path for path in paths if path not in written and f"/{path}" not in PATHS]
+
+
+def wrong_python_names(text):
+    wrong = [name for name in re.findall(r"python -m ([\w.]+)", text) if not find_spec(name)]
+    for name in set(re.findall(r"`(tautolog(?:_[a-z]+)?(?:\.\w+)+)[`(]", text)) - HEADERS:
+        try:
+            pkgutil.resolve_name(name)
+        except (ImportError, AttributeError):
+            wrong.append(name)
+    return wrong
+
+
+def wrong_commands(text):
+    wrong = [target for target in re.findall(r"(?:^|`)make ([a-z-]+)", text, re.MULTILINE) if target not in TARGETS]
+    for line in re.findall(r"(?:^|`|\$ |\| )tautolog ([a-z][^`|#\n]*)", text, re.MULTILINE):
+        command, words = tautolog, line.split()
+        while isinstance(command, click.Group) and words and re.fullmatch("[a-z][a-z-]*", words[0]):
+            command = command.get_command(click.Context(command), words.pop(0))
+        options = {
+            "--help",
+            *(name for one in getattr(command, "params", ()) for name in one.opts + one.secondary_opts),
+        }
+        if command is None or not set(re.findall(r"(?<![\w-])--[a-z][a-z-]*", line)) <= options:
+            wrong.append(line)
+    return wrong
+
+
+def wrong_extras(text):
+    return [
+        name
+        for names in re.findall(r"pip install '\.\[(.*?)]", text)
+        for name in names.split(",")
+        if name not in EXTRAS
+    ]
+
+
+@pytest.mark.parametrize(
+    ("find", "example"),
+    [
+        (wrong_paths, "`tests/project/test_nothing.py`"),
+        (wrong_python_names, "`tautolog.worker.Nothing`"),
+        (wrong_python_names, "python -m benchmarks.nothing"),
+        (wrong_commands, "`tautolog topic nothing`"),
+        (wrong_commands, "tautolog topic create orders --nothing"),
+        (wrong_commands, "`make nothing`"),
+        (wrong_extras, "pip install '.[worker,nothing]'"),
+    ],
+)
+def test_wrong_name_is_found(find, example):
+    assert len(find(example)) == 1
+
+
+@pytest.mark.parametrize("find", [wrong_paths, wrong_python_names, wrong_commands, wrong_extras])
+def test_names_exist(find):
+    assert [f"{page}: {name}" for page, text in PAGES.items() for name in find(text)] == []
+
+
+def anchors(page):
+    tokens = MarkdownIt().parse(page.read_text("utf-8"))
+    titles = [tokens[place + 1].content for place, token in enumerate(tokens) if token.type == "heading_open"]
+    return {re.sub(r"[^\w -]", "", title.lower()).strip().replace(" ", "-") for title in titles}
+
+
+def test_linked_sections_exist():
+    missing = [
+        f"{page} -> {target}#{anchor}"
+        for page, text in PAGES.items()
+        for target, anchor in re.findall(r"\]\(([^)#:]*)#([^)]+)\)", text)
+        if anchor not in anchors((ROOT / page).parent / target if target else ROOT / page)
+    ]
+    assert missing == []
+
+
+def test_index_links_each_page():
+    pages = {
+        str(page.relative_to(ROOT / "docs")) for page in ROOT.glob("docs/*/*.md") if page.parent.name != "decisions"
+    }
+    assert pages - set(re.findall(r"\]\(([^)#]+)", PAGES["docs/index.md"])) == set()
+
+
+def test_no_text_installs_tautolog_from_pypi():
+    """The name `tautolog` on PyPI is not this project's."""
+    pattern = r"tautolog\[[a-z{]|pip install (-[^ ]+ )*.?tautolog"
+    assert (
+        subprocess.run(["git", "grep", "-InE", pattern], cwd=ROOT, capture_output=True, text=True, check=False).stdout
+        == ""
+    )
