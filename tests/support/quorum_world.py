@@ -83,7 +83,7 @@ class MemberProcess(NodeProcess):
 
 class QuorumWorld(Nodes):
     def __init__(self, seed, members=3, without=frozenset(), slowest_sync_ms=3):
-        super().__init__(seed, MemberProcess, members, synced=True, without=without, slowest_sync_ms=slowest_sync_ms)
+        super().__init__(seed, MemberProcess, members, synced=False, without=without, slowest_sync_ms=slowest_sync_ms)
         self.members = self.processes
 
     def leader(self):

@@ -1,5 +1,7 @@
 """Drives one node without a server. Effects wait for syncs by the rule of the server (`tautolog.net.durability`).
 
+A server also syncs writes that no effect waits for. The stepper does not, so that a power cut shows each missing wait.
+
 Here a sync takes no time. `support.nodes` has several nodes, whose syncs and calls take virtual time.
 """
 
@@ -47,7 +49,6 @@ class Stepper:
         self.instant = instant
         self.on_step = lambda: None
         """Called after each step, before its effects leave the outbox."""
-        self._always = always
         self._durability = Durability(disk, self.sync_is_due, always=always)
         self._work = deque()
         self._released = []
@@ -70,8 +71,6 @@ class Stepper:
         self.on_step()
         effects, self.node.outbox = self.node.outbox, []
         self._release([effect for effect in effects if not self._durability.hold(effect)])
-        if self._always:
-            self._durability.want_all()
 
     def _release(self, effects):
         """As in the server, `Synced` comes last."""

@@ -120,3 +120,15 @@ def test_min_insync_replicas_of_the_config_file_is_used_for_elr():
     world.processes[leader % 3 + 1].kill()
     image = world.processes[leader].broker.metadata.image
     assert world.run(5000, lambda: image.partition("orders", 0).elr == [leader % 3 + 1])
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_record_survives_a_power_cut_of_all_brokers_at_its_acknowledgement(seed):
+    world = ClusterWorld(seed).start()
+    world.create("orders")
+    world.run(500)
+    world.produce(world.leader("orders", 0), "orders", 0, b"value")
+    assert world.run(1000, lambda: world.acknowledged)
+    for process in world.processes.values():
+        process.power_off()
+    world.settled()
