@@ -33,7 +33,7 @@ class Syncs:
         self._failed = failed
         self._loop = asyncio.get_running_loop()
         # A sync begins after the current callback, so that it covers all requests that have arrived together.
-        self.durability = Durability(storage, partial(self._loop.call_soon, self._begin), always=always)
+        self.durability = Durability(storage, lambda series: self._loop.call_soon(self._begin, series), always=always)
         self._threads: dict[Series, ThreadPoolExecutor] = {}
         self._closed = False
         self._progress = asyncio.Event()
