@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from bisect import bisect
 from math import inf
 from typing import Any
@@ -9,10 +10,14 @@ from typing import Any
 import attrs
 
 from tautolog_checkers.history.events import OK
+from tautolog_checkers.kafka.checks.run_events import FAILED
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.kafka.logs import Log
 from tautolog_checkers.report.lanes import final_readers
 from tautolog_checkers.verdict import Anomaly
+
+_NAMED_BY_A_BROKER = re.compile(r"(\S+), offset (\d+)")
+"""A record in the error of a broker. The history has this error only as text."""
 
 
 @attrs.frozen
@@ -26,6 +31,8 @@ class Focus:
 
 def focus_of(anomaly: Anomaly, kafka: KafkaHistory | None) -> Focus:
     """The focus of an anomaly. If the check names only one operation, the other side of the contradiction is added."""
+    if kafka is not None and anomaly.name == FAILED and (named := _NAMED_BY_A_BROKER.search(anomaly.text)):
+        anomaly = attrs.evolve(anomaly, key=named[1], offsets=(int(named[2]),), operations=())
     log = None if kafka is None else kafka.partitions.get(anomaly.key)
     if kafka is None or log is None:
         return Focus(anomaly.key, anomaly.offsets, anomaly.operations)

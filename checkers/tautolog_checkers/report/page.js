@@ -350,7 +350,7 @@
       if (i >= 0) pen.fillRect(x0, y(o) - half, x1 - x0, 2 * half);
       if (value === undefined || (cell < 11 && !named.length)) continue;
       const text = fit(pen, named.length ? `${["sent", "polled", "processed"][kind]} record ${value}` : value, 170), wide = pen.measureText(text).width;
-      const x = x1 + 6 + wide < width ? x1 + 6 : Math.max(gutter, x0 - 24 - wide);
+      const x = x1 + 6 + wide < width ? x1 + 6 : x0 - 24 - wide >= gutter ? x0 - 24 - wide : Math.max(gutter, x0) + 14;
       let line = y(o);
       while (named.length && taken.some(([from, to, other]) => other === line && from < x + wide && x - 24 < to)) line += 14;
       taken.push([x, x + wide, line]); pen.strokeText(text, x, line); pen.fillText(text, x, line);

@@ -8,7 +8,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tautolog_checkers.guarantees import DAMAGE, GUARANTEES
-from tautolog_checkers.history.events import OK, History
+from tautolog_checkers.history.events import INFO, OK, History
 from tautolog_checkers.history.operations import Operation
 from tautolog_checkers.report.lanes import system_lane
 from tautolog_checkers.report.page_data import SHOWN, Report, page_data
@@ -69,7 +69,16 @@ def _facts(report: Report) -> str:
     if report.kafka is not None:
         logs = report.kafka.partitions.values()
         processed = {one.entries[0] for one in report.kafka.worker_events if one.f == "process" and one.type == OK}
-        counts = f"{sum(len(log.acknowledged) for log in logs):,} acknowledged"
+        # A send of several records is unknown if one of them is, but the others have their offsets.
+        unknown = [
+            pairs
+            for one in report.kafka.transactions
+            if one.f == "send" and one.type == INFO
+            for pairs in one.writes.values()
+        ]
+        acknowledged = sum(len(log.acknowledged) for log in logs)
+        acknowledged += sum(offset is not None for pairs in unknown for offset, _ in pairs)
+        counts = f"{acknowledged:,} acknowledged"
         counts += f", {len(processed):,} processed" if processed else ""
         polled = sum(len(log.polled) for log in logs)
         sentences.append(f"Records: {counts}{f', {polled:,} read' if polled else ''}.")

@@ -55,7 +55,7 @@ SHOWN = 5
 SENT, POLLED, PROCESSED = KINDS = range(3)
 """What an operation did with a range of offsets."""
 
-UNDRAWN = ("rules", "final-read")
+UNDRAWN = ("run", "rules", "final-read")
 """Events that describe the history. Nothing happened in them."""
 
 

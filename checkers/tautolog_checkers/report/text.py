@@ -42,7 +42,10 @@ def event_text(event: Event, limit: int = 80) -> str:
     """Describe an event of the system: `kill broker-1`."""
     if event.value is None:
         return event.f
-    names = event.value if isinstance(event.value, list) else [event.value]
+    value = event.value
+    if isinstance(value, dict):  # the simulator's faults have a target, and the reports of its brokers have a text
+        value = value.get("target") or value.get("text") or value
+    names = value if isinstance(value, list) else [value]
     return f"{event.f} {cut(', '.join(name if isinstance(name, str) else text_of(name) for name in names), limit)}"
 
 

@@ -120,6 +120,20 @@ def test_page_opens_on_the_record_of_the_headline(draw, tab):
     assert tab.run("grid.getBoundingClientRect().bottom < innerHeight"), "the record is on the first screen"
 
 
+def test_page_opens_on_the_record_in_the_error_of_a_broker(draw, tab):
+    history = demo()
+    error = "BrokenInvariant: orders-1, offset 27: broker 2 has another committed batch than the others"
+    history.events.append(Event(len(history), "broker-2", "info", "failed", error))
+    assert {"sent record 82", "polled record 82"} <= set(places(draw(history)["grid"]))
+    assert tab.run("gridtitle.innerText") == "The records of partition orders-1 around offset 27"
+
+
+def test_headline_of_a_run_that_holds_has_its_numbers_and_faults(draw, tab):
+    draw(demo())
+    facts = "Records: 300 acknowledged, 300 processed, 300 read. Faults: kill broker-2 at 5.000 s, restart broker-2 at 7.000 s."
+    assert facts in tab.run("document.querySelector('header').innerText")
+
+
 SUBJECT = re.compile(r"(?:offsets? \[?(?P<offset>\d+))|(?:^|(?:polled|sent) )(?P<value>[a-z]|\d+) (?:was|of|to)\b")
 """The first record in the sentence of an anomaly."""
 WITHOUT_RECORD = re.compile(
