@@ -182,7 +182,7 @@ class Cluster(ClusterWorld):
     def rest(self) -> None:
         """Wait until the brokers have done their long work, so that the phase that began it pays for it."""
         self.run(50)
-        self.wait(lambda: not any(process.broker.slices._jobs for process in self.running()))  # noqa: SLF001  # no client sees this
+        self.wait(lambda: not any(p.broker.slices.busy or p.broker.slices.urgent.busy for p in self.running()))
         for process in self.running():
             process.sync()
 

@@ -11,15 +11,19 @@ from tautolog.core.runtime import Runtime
 
 
 class Machine:
+    cost = 1
+
     def __init__(self):
         self.values = []
         self.end_offset = 0
         self.leads = None
 
-    def restore(self, values, end_offset):
+    def restoring(self, values, end_offset):
+        yield self.cost
         self.values, self.end_offset = list(values), end_offset
 
-    def commit(self, values, end_offset, epoch):
+    def committing(self, values, end_offset):
+        yield self.cost
         assert end_offset > self.end_offset
         self.values += values
         self.end_offset = end_offset

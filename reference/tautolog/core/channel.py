@@ -129,7 +129,7 @@ class ControllerChannel:
         So a client can use a new topic at once, on the same broker.
         """
         if self._quorum.leader is not None:
-            then()  # the controller applies commits first
+            self._metadata.when(self._quorum.high_watermark, then)
             return
 
         def known(outcome: Outcome) -> None:

@@ -40,6 +40,8 @@ HEARTBEAT: Final = api_keys.BROKER_HEARTBEAT, (1, 1)
 PATH: Final = f"{METADATA_FOLDER}/broker-epoch"
 RETRY_MS: Final = 200
 STOPPING_MS: Final = 10
+OPENING_MS: Final = 10
+"""The pause between two heartbeats while logs are opened, so that the broker serves soon after the last one."""
 
 
 class Lifecycle:
@@ -177,11 +179,11 @@ class Lifecycle:
         )
         interval_ms = self._interval_ms()
         self._channel.send(
-            *HEARTBEAT, body, partial(self._beaten, self.epoch), timeout_ms=max(interval_ms, 1000), channel=HEARTBEATS
+            *HEARTBEAT, body, partial(self._beaten, body), timeout_ms=max(interval_ms, 1000), channel=HEARTBEATS
         )
 
-    def _beaten(self, epoch: int, outcome: Outcome) -> None:
-        if epoch != self.epoch:
+    def _beaten(self, sent: BrokerHeartbeatRequest, outcome: Outcome) -> None:
+        if sent.broker_epoch != self.epoch:
             return
         interval_ms = self._interval_ms()
         if isinstance(outcome, Answer):
@@ -197,7 +199,7 @@ class Lifecycle:
                     return
                 interval_ms = STOPPING_MS
             elif answer.is_fenced:
-                interval_ms = min(interval_ms, RETRY_MS)
+                interval_ms = min(interval_ms, OPENING_MS if sent.want_fence else RETRY_MS)
         self._heartbeat = self._runtime.after(interval_ms, self._beat)
 
     # leaving

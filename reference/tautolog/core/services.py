@@ -7,7 +7,7 @@ node and runs the same code.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -45,6 +45,7 @@ from tautolog.core.share.dead_letters import DeadLetters
 from tautolog.core.share.fetches import ShareFetches
 from tautolog.core.share.leader import ShareLeader
 from tautolog.core.situations import Situation
+from tautolog.core.slices import Work
 from tautolog.core.timers import Action
 from tautolog.core.topic_creation import TopicCreation
 from tautolog.core.transactions.coordinator import TransactionCoordinator
@@ -226,18 +227,18 @@ class Services(Runtime):
 
     # called by the quorum: see `StateMachine`
 
-    def restore(self, values: list[bytes], end_offset: int) -> None:
+    def restoring(self, values: Iterable[bytes], end_offset: int) -> Work:
         """Replace the metadata by a snapshot."""
-        self._apply(self.metadata.restore, values, end_offset)
+        return self._applying(self.metadata.restoring(values, end_offset), end_offset)
 
-    def commit(self, values: list[bytes], end_offset: int, epoch: int) -> None:  # noqa: ARG002  # offsets are enough here
+    def committing(self, values: list[bytes], end_offset: int) -> Work:
         """Apply committed metadata."""
-        self._apply(self.metadata.commit, values, end_offset)
+        return self._applying(self.metadata.committing(values, end_offset), end_offset)
 
-    def _apply(self, apply: Callable[[list[bytes], int], None], values: list[bytes], end_offset: int) -> None:
+    def _applying(self, work: Work, end_offset: int) -> Work:
         """A node with a half applied record would disagree with all others for ever, so it stops."""
         try:
-            apply(values, end_offset)
+            yield from work
         except (InvariantBroken, NewerDataError, SyncFailed):
             raise
         except Exception as error:

@@ -12,6 +12,8 @@ what it has just done, at a point where other steps may run:
 All work of a node shares one budget for each step, because a budget for each partition would grow with the partitions. The costs
 count things, not time, because the core has no clock. They are chosen so that one unit takes about a microsecond.
 
+The only exception is `Slices.urgent`, a second budget for the work that commits wait for.
+
 After each `yield`, anything may have changed: a leader, a config, the topic. Work either checks this, or its owner cancels it.
 """
 
@@ -19,6 +21,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Generator
+from functools import cached_property
 from typing import Final, TypeAlias
 
 from tautolog.core.ports import Instant
@@ -74,6 +77,19 @@ class Slices:
         self._timer: Timer | None = None
         self._step_ms = -1
         self._left = BUDGET
+
+    @cached_property
+    def urgent(self) -> Slices:
+        """The slices that apply metadata, open logs and append fetched records.
+
+        They have their own budget, because a new leader must not wait for its turn behind fifty coordinators that load.
+        """
+        return Slices(self._timers, self._now, self._contain, self._recover)
+
+    @property
+    def busy(self) -> bool:
+        """Whether some work waits for its next slice."""
+        return bool(self._jobs)
 
     def start(self, what: str, work: Work, failed: Action | None = None) -> Job:
         """Do as much of `work` now as the budget of this step allows, and the rest in later steps.

@@ -8,5 +8,7 @@ import gc
 def start() -> None:
     """Collect garbage from now on. The objects that exist already are never looked at."""
     gc.freeze()
-    gc.set_threshold(20_000, 20, 50)  # messages have no reference cycles, so the collector can run rarely
+    # A collection stops the broker for about a microsecond for each two objects that it looks at. So the young generations stay small:
+    # at most 40,000 objects. Messages have no reference cycles, so a full collection can wait for 20 million new objects.
+    gc.set_threshold(10_000, 2, 500)
     gc.enable()

@@ -34,6 +34,7 @@ from tautolog.core.quorum.voters import Voters
 from tautolog.core.records.batch import HEADER_SIZE, Batch
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.runtime import Runtime
+from tautolog.core.steps import finish
 from tautolog.net.clock import SystemChance
 from tautolog.net.overlay import Overlay
 
@@ -127,7 +128,7 @@ class Inspection:
         snapshot = log.open()
         self._losses(METADATA_FOLDER, log.start_offset, log.end_offset)
         state.load(self._runtime.storage)
-        metadata.restore(snapshot.values, log.snapshot.offset)
+        finish(metadata.restoring(snapshot.values, log.snapshot.offset))
         for end_offset, _, values in log.values(log.snapshot.offset, log.end_offset):
             metadata.commit(values, end_offset)
         self._verify(METADATA_FOLDER, log.start_offset, log.end_offset, 0)

@@ -8,7 +8,7 @@ from typing import Any
 
 from tautolog.core.broker import Broker
 from tautolog.core.metadata.names import OFFSETS_TOPIC
-from tautolog.core.metadata.records import decode
+from tautolog.core.metadata.records import MetadataRecord
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.refinement.consumer_groups import ConsumerGroupsTrace
 from tautolog.refinement.groups import GroupsTrace
@@ -51,14 +51,14 @@ class Traces:
             self._consumer_groups.observe(broker, message, self._now_ns())
             self._transactions.observe(broker, self._now_ns())
 
-        apply = broker.metadata.commit
+        apply = broker.metadata.apply
 
-        def commit(values: list[bytes], end_offset: int) -> None:
-            self._replication.decided(map(decode, values), end_offset, self._now_ns())
-            apply(values, end_offset)
+        def applied(records: list[MetadataRecord], end_offset: int) -> None:
+            self._replication.decided(records, end_offset, self._now_ns())
+            apply(records, end_offset)
             self._observe_replica(broker)  # one step can apply several batches
 
-        broker.metadata.commit = commit
+        broker.metadata.apply = applied
         self._transactions.watch(broker, self._now_ns)
         after_each_step(broker, observe)
         return broker

@@ -14,13 +14,6 @@ MOST_GROWTH = 13
 LONGEST_STEP = 25_000
 """In calls. About 300,000 calls take 100 ms. This is a twentieth of it, and the part of a step that does not shrink with the size."""
 
-LONG_STEPS = {
-    "partitions": {"load"},
-    "topics": {"create", "load"},
-    "acls": {"create", "load"},
-}
-"""Scenario -> the phases that miss the goal for the longest step."""
-
 
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_work_grows_linearly_and_no_step_is_long(name, monkeypatch):
@@ -30,4 +23,4 @@ def test_work_grows_linearly_and_no_step_is_long(name, monkeypatch):
     usual, large = run(scenario, size, CallCounter()), run(scenario, 10 * size, CallCounter())
     growth = {phase: cost.total / usual[phase].total for phase, cost in large.items()}
     assert max(growth.values()) <= MOST_GROWTH, growth
-    assert {phase for phase, cost in large.items() if cost.longest > LONGEST_STEP} <= LONG_STEPS.get(name, set()), large
+    assert {phase: cost for phase, cost in large.items() if cost.longest > LONGEST_STEP} == {}

@@ -12,7 +12,7 @@ controller.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
+from functools import lru_cache, partial
 from typing import Final
 
 from tautolog.core.configs import definitions
@@ -62,6 +62,11 @@ def not_controller(answer: type[Message]) -> Message | ErrorCode:
     return refusal
 
 
+@lru_cache(maxsize=64)  # an election asks for each of thousands of topics
+def _normal_form(name: str, text: str | None) -> str:
+    return definitions.topic()[name].shown(text) or ""
+
+
 class Controller:
     """The controller of one node. It works only between `lead` and `step_down`.
 
@@ -89,9 +94,7 @@ class Controller:
 
     def lead(self) -> None:
         """Start with the committed metadata. In a new cluster, write the first records."""
-        self.image = Image()
-        for record in self._metadata.image.records():  # the images can share their lists, because none is ever changed
-            self.image.apply(record)
+        self.image = self._metadata.image.copy()
         if not self.image.features:
             records: list[MetadataRecord] = [
                 FeatureLevelRecord(name, level) for name, (_, level) in features.SUPPORTED.items()
@@ -236,7 +239,7 @@ class Controller:
         """
         layers = topic.configs, self.image.configs.get((Resource.BROKER, ""), {})
         text = next((layer[name] for layer in layers if name in layer), None)
-        return definitions.topic()[name].shown(self.config.text(name) if text is None else text) or ""
+        return _normal_form(name, self.config.text(name) if text is None else text)
 
     # producer ids
 

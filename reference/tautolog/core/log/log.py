@@ -139,9 +139,10 @@ class Log:
         self.end_offset = recovery.end_offset
         self.unscanned = recovery.scanned_bytes + recovery.scanned_batches * BATCH_COST
         self.high_watermark = min(max(recovery.checkpoint.high_watermark, self.start_offset), self.end_offset)
-        self._work.logs[self] = None
         if self.unscanned > _SCANNED_MUCH:
+            yield from self._preparing_checkpoint()
             self.checkpoint()
+        self._work.logs[self] = None  # after the last pause, because the owner may give up there
 
     def prepare_close(self) -> None:
         """Write all data of the last checkpoint. Then the caller syncs the storage once for all logs, and calls `close`."""
@@ -188,10 +189,23 @@ class Log:
 
     def checkpointing(self) -> Work:
         """`checkpoint`, with most of its work in slices."""
-        if self.producers.changed:
-            yield from self.producers.encoding()
+        yield from self._preparing_checkpoint()
         self.checkpoint()
         yield 6 * slices.FILE + (len(self.producers.producers) + len(self.producers.aborted)) // 4
+
+    def _preparing_checkpoint(self) -> Work:
+        """Do the part of `_plan` that grows with the segments and the producers."""
+
+        def saving() -> Work:
+            for segment in self._reader.segments_from(self._written.segment):
+                if segment.complete:
+                    segment.save()
+                    yield 3 * slices.FILE
+
+        with suppress(StorageError):  # `checkpoint` tries again, and reports it
+            yield from restarting(saving, self._version)
+        if self.producers.changed:
+            yield from self.producers.encoding()
 
     def _plan(self) -> Checkpoint:
         """Write all files that a checkpoint at the current end refers to, and return this checkpoint."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
+from tautolog.core import slices
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.compaction import finish_swaps
 from tautolog.core.log.config import LogConfig
@@ -256,6 +257,7 @@ class Recovery:
             if why:
                 self._truncate(index, size, why)
                 return
+            yield 2 * slices.FILE
 
     def _walk(self, segment: Segment, position: int, size: int) -> Steps[str]:
         """Scan one segment. Return why its next batch is invalid, or an empty text at its end."""
@@ -273,7 +275,7 @@ class Recovery:
                 segment.note(batch, at)
                 self.scanned_batches += 1
                 end = batch.next_offset
-                yield RECORD + (batch.size >> 10)
+                yield 2 * RECORD + (batch.size >> 10)
         except RecordsError as error:
             return str(error)
         finally:

@@ -60,6 +60,7 @@ class Segment:
 
     __slots__ = (
         "_first_timestamp",
+        "_has_files",
         "_indexed",
         "_last_indexed",
         "_loaded",
@@ -97,6 +98,7 @@ class Segment:
         self.complete = False
         self._indexed = self._times_checked = True
         self._loaded = True
+        self._has_files = False  # whether `save` has created both index files
         self._last_indexed = 0  # the position of the last batch with an index entry
         self._first_timestamp: int | None = None
         self._max_timestamp = -1
@@ -176,13 +178,15 @@ class Segment:
         """Append the new entries to the index files. A complete segment has both files, even if they are empty."""
         for suffix, index in ((INDEX, self.index), (TIMEINDEX, self.times)):
             content = index.unwritten()
-            if content or (self.complete and index.written == 0):
+            if content or (self.complete and index.written == 0 and not self._has_files):
                 self._storage.append(self.path(suffix), content)
                 index.written = len(index)
+        self._has_files = self.complete
 
     def write_indexes(self) -> None:
         """Write new index files. There must be no old ones."""
         self.index.written = self.times.written = 0
+        self._has_files = False
         self.save()
 
     def resume(self, position: int, index_count: int, time_count: int, largest: tuple[int, int]) -> bool:

@@ -168,6 +168,15 @@ class Acls:
     def __contains__(self, acl: Acl) -> bool:
         return acl in self._all
 
+    def copy(self) -> Acls:
+        """Return the same ACLs. Later changes of one object do not change the other."""
+        other = Acls()
+        other.by_id, other._all, other._lengths = self.by_id.copy(), self._all.copy(), self._lengths.copy()
+        other._index = self._index.copy()
+        for key, acls in self._index.items():
+            other._index[key] = acls.copy()
+        return other
+
     def add(self, acl_id: bytes, acl: Acl) -> None:
         """Add an ACL that does not exist yet."""
         self.by_id[acl_id] = acl

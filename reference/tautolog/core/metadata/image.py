@@ -164,8 +164,20 @@ class Image:
             case ClientQuotaRecord():
                 self._limit(record)
 
+    def copy(self) -> Image:
+        """Return an equal image. Later records change only one of them; they share lists, but no record changes a list."""
+        other = Image()
+        other.acls = self.acls.copy()  # much faster than their records
+        for record in self._records_without_acls():
+            other.apply(record)
+        return other
+
     def records(self) -> list[MetadataRecord]:
         """Return the shortest list of records that gives this image: a snapshot."""
+        acls = [AccessControlEntryRecord(acl_id, *acl) for acl_id, acl in self.acls.by_id.items()]
+        return [*self._records_without_acls(), *acls]
+
+    def _records_without_acls(self) -> list[MetadataRecord]:
         records: list[MetadataRecord] = [FeatureLevelRecord(name, level) for name, level in self.features.items()]
         records += (
             RegisterBrokerRecord(
@@ -192,7 +204,6 @@ class Image:
                 partition_record(index, topic.topic_id, partition) for index, partition in enumerate(topic.partitions)
             )
         records += (credential for user in self.users.values() for credential in user.values())
-        records += (AccessControlEntryRecord(acl_id, *acl) for acl_id, acl in self.acls.by_id.items())
         if self.next_producer_id:
             records.append(ProducerIdsRecord(-1, -1, self.next_producer_id))
         return records

@@ -1,14 +1,17 @@
 """Applies committed metadata to the image and informs the other packages.
 
 The quorum passes committed records to `Metadata`. At the start, these are old records. So the subscribers get no changes until
-`publish` is called. After that, each batch has three steps: it changes the image, the subscribers get the change in the order of
+`publish` is called. After that, each batch has three effects: it changes the image, the subscribers get the change in the order of
 their subscription, and the answers that wait for this offset are sent.
+
+The records are decoded in slices, but these three things happen without a pause. So no request sees a part of a batch, or an image
+that names another leader than the partitions and the coordinators know.
 """
 
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypeAlias
 
 import attrs
@@ -31,6 +34,8 @@ from tautolog.core.metadata.records import (
 )
 from tautolog.core.ports import NewerDataError, SyncFailed
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.slices import RECORD, Work
+from tautolog.core.steps import finish
 from tautolog.core.timers import Action
 from tautolog.core.topic_partition import TopicIdPartition
 
@@ -118,21 +123,36 @@ class Metadata:
     # called by the quorum
 
     def commit(self, values: list[bytes], end_offset: int) -> None:
+        """Do all of `committing` now."""
+        finish(self.committing(values, end_offset))
+
+    def committing(self, values: list[bytes], end_offset: int) -> Work:
+        """Decode a batch of committed records, and apply it."""
+        records = []
+        for value in values:
+            records.append(_decoded(value))
+            yield 2 * RECORD
+        yield RECORD * len(records)  # paid in advance, so that a large batch is applied at the begin of a slice
+        self.apply(records, end_offset)
+
+    def apply(self, records: list[MetadataRecord], end_offset: int) -> None:
         """Apply a batch of committed records."""
         changes = Changes()
-        for value in values:
-            record = _decoded(value)
+        for record in records:
             changes.note(record, self.image)
             self.image.apply(record)
         self._reached(end_offset, changes)
 
-    def restore(self, values: list[bytes], end_offset: int) -> None:
-        """Start again from a snapshot."""
-        before, self.image = self.image, Image()
+    def restoring(self, values: Iterable[bytes], end_offset: int) -> Work:
+        """Start again from a snapshot. The old image serves until the new one is complete."""
+        image = Image()
         for value in values:
-            self.image.apply(_decoded(value))
-        gone = [topic for topic in before.topics.values() if topic.topic_id not in self.image.by_id]
-        self._reached(end_offset, _everything(self.image, gone))
+            image.apply(_decoded(value))
+            yield 3 * RECORD
+        yield RECORD * image.partition_count
+        gone = [topic for topic in self.image.topics.values() if topic.topic_id not in image.by_id]
+        self.image = image
+        self._reached(end_offset, _everything(image, gone))
 
     def snapshot(self) -> Snapshot:
         """Return the shortest list of records that gives the image. Later changes of the image do not change it."""

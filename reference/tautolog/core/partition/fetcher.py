@@ -2,7 +2,7 @@
 
 The offset of a fetch tells the leader which records this broker has. With `--fsync always` these records are synced before the
 fetch is sent. The answer has whole batches with the leader's offsets. The follower checks and appends them, and the next fetch
-lists the partitions that have changed.
+lists the partitions that have changed. A large answer is appended in slices, and the next fetch waits for the last of them.
 
 If the log has records that the leader does not have, the follower removes them first. For this, the leader compares
 the epoch of the follower's last record with its own log, and returns where the logs differ (KIP-101, 279, 320).
@@ -35,6 +35,8 @@ from tautolog.core.records.batch import parse
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.runtime import Runtime
 from tautolog.core.situations import Situation
+from tautolog.core.slices import ENTRY, FILE, RECORD, Work
+from tautolog.core.steps import bytes_cost
 from tautolog.core.topic_partition import TopicIdPartition
 
 FETCH: Final = api_keys.FETCH, (17, 18)
@@ -204,22 +206,38 @@ class Fetcher:
             return
         self._session_epoch += 1
         self._stuck.pop(None, None)
-        for topic in answer.responses:
-            for data in topic.partitions:
-                key = topic.topic_id, data.partition_index
+        self._take_all(
+            [((topic.topic_id, data.partition_index), data) for topic in answer.responses for data in topic.partitions]
+        )
+
+    def _take_all(self, parts: list[tuple[TopicIdPartition, PartitionData]]) -> None:
+        if self._runtime.slices.urgent.start("the replication", self._taking(parts)).running:
+            for _, data in parts:  # the server uses its buffer again after this step
+                data.records = data.records and bytearray(data.records)
+
+    def _taking(self, parts: list[tuple[TopicIdPartition, PartitionData]]) -> Work:
+        """Handle an answer, and fetch again. After each slice, a partition may be deleted, or have another leader."""
+        cost = 0
+        for key, data in parts:
+            more = True
+            while more:
+                yield cost  # before each part and not after the last one, because the next fetch acknowledges the records
                 partition = self._partitions.get(key)
                 # The controller may have changed the leader and chosen this one again while the answer was on its way.
-                if partition is not None and self._asked.get(key) == (partition.leader_epoch, partition.log_end_offset):
-                    self._take(partition, data)
+                if partition is None or self._asked.get(key) != (partition.leader_epoch, partition.log_end_offset):
+                    cost = ENTRY
+                    break
+                cost, more = self._take(partition, data)
         self._fetch()
 
-    def _take(self, partition: Partition, data: PartitionData) -> None:
-        """Handle the answer for one partition."""
+    def _take(self, partition: Partition, data: PartitionData) -> tuple[int, bool]:
+        """Handle the answer for one partition. Return the cost, and whether `data` has more records to append."""
+        cost, more = RECORD, False
         key = partition.topic_id, partition.index
         try:
             if data.error_code:
                 self._refused(partition, ErrorCode(data.error_code), data)
-                return
+                return cost, more
             if self._stuck:
                 self._stuck.pop(key, None)
             if data.diverging_epoch.epoch >= 0:
@@ -233,19 +251,27 @@ class Fetcher:
                 self._runtime.reached.add(Situation.TRUNCATION)
                 again = partial(self._again, partition, partition.leader_epoch)
                 partition.truncate(min(own_end, data.diverging_epoch.end_offset), again)
-                return
+                return 5 * FILE, more
             if Protection.KIP_320_FENCED_TRUNCATION in self._runtime.without:
                 self._trusted.add(key)  # one comparison in an epoch seemed enough
             if data.records:
                 if self._begins_earlier(partition, data):
-                    return
-                partition.append_fetched(data.records, self._runtime.now)
+                    return 5 * FILE, more
+                segments = len(partition.log.segments)
+                count, size = partition.append_fetched(data.records, self._runtime.now)
+                cost += (
+                    FILE // 2 + 2 * FILE * (len(partition.log.segments) - segments) + RECORD * count + bytes_cost(size)
+                )
+                if more := size < len(data.records):
+                    data.records = memoryview(data.records)[size:]
+                    self._asked[key] = partition.leader_epoch, partition.log_end_offset
                 self._failing.discard(key)
                 self._changed[key] = None
             start_offset = partition.log_start_offset
             partition.follow(data.high_watermark, data.log_start_offset)
             if partition.log_start_offset != start_offset:
                 self._changed[key] = None  # the leader may wait until the records are deleted here, too
+                cost += 4 * FILE
         except (StorageError, RecordsError) as error:
             if key not in self._failing:
                 self._failing.add(key)
@@ -256,6 +282,9 @@ class Fetcher:
         except Exception as error:  # noqa: BLE001  # the other partitions of this answer continue
             self._later(partition, self._config.get_int("replica.fetch.backoff.ms"))
             self._runtime.after(0, partial(self._runtime.recover, f"the replication of {partition.log.folder}", error))
+        else:
+            return cost, more
+        return FILE, False
 
     def _begins_earlier(self, partition: Partition, data: PartitionData) -> bool:
         """Whether this log is empty and the first batch begins before it.

@@ -15,6 +15,7 @@ from tautolog.core.messages.fetch import FetchRequest, FetchResponse, LeaderIdAn
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Peer, Request, Token
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.reads import read_partition
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
 from tautolog.core.partition.sessions import Asked, Found, Sessions, Wanted
@@ -170,7 +171,8 @@ class Fetches:
             else:
                 limit = min(request.partition_max_bytes, left)
                 reader = self._preferred(partition, request.fetch_offset, fetch.rack) if fetch.rack else NO_REPLICA
-                data = partition.fetch(
+                data = read_partition(
+                    partition,
                     request,
                     0 if reader >= 0 else limit,
                     at_least_one=at_least_one and reader < 0,

@@ -35,7 +35,7 @@ from tautolog.core.topic_partition import TopicPartition
 LARGEST_ANSWER: Final = 1 << 20
 """Larger answers would be slower and need more memory."""
 MOST_PARTITIONS: Final = 1000
-"""The partitions in one answer. The follower appends to all of them in one step."""
+"""The partitions in one answer. The leader reads all of them in one step."""
 
 
 READ_AGAIN_MS: Final = 1000

@@ -11,8 +11,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import partial
+from itertools import islice
 from typing import Final, cast
 
+from tautolog.core import slices
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.messages import api_keys
@@ -33,6 +35,8 @@ from tautolog.core.topic_partition import TopicIdPartition, TopicPartition
 
 ALTER_PARTITION: Final = api_keys.ALTER_PARTITION, (3, 3)
 RETRY_MS: Final = 50
+_COST: Final = 5 * slices.RECORD
+"""The work of the controller for one proposal."""
 
 
 class IsrChanges:
@@ -110,12 +114,13 @@ class IsrChanges:
             self._runtime.when_durable(self._send, Durable.NOTHING)
 
     def _send(self) -> None:
-        """Send all open proposals in one request."""
+        """Send the open proposals, but no more in one request than the controller can decide in a short step."""
         own = self._metadata.image.brokers.get(self._node_id)
         if own is None:  # it is about to register again
             self._runtime.after(RETRY_MS, self._send)
             return
-        proposed, self._proposed = self._proposed, {}
+        keys = list(islice(self._proposed, slices.BUDGET // _COST))
+        proposed = {key: self._proposed.pop(key) for key in keys}
         sent: dict[TopicIdPartition, tuple[Partition, int]] = {}
         topics: dict[bytes, AlterPartitionRequestTopicData] = {}
         for (topic_id, index), partition in proposed.items():
@@ -133,7 +138,9 @@ class IsrChanges:
             )
             topics.setdefault(topic_id, AlterPartitionRequestTopicData(topic_id, [])).partitions.append(data)
         if not topics:
-            self._busy = False
+            self._busy = bool(self._proposed)
+            if self._busy:
+                self._runtime.after(0, self._send)
             return
         body = AlterPartitionRequest(self._node_id, own.epoch, list(topics.values()))
         self._channel.send(*ALTER_PARTITION, body, partial(self._answered, sent))

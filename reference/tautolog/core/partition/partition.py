@@ -13,6 +13,7 @@ from __future__ import annotations
 from bisect import insort
 from collections import deque
 from collections.abc import Callable, Sequence
+from itertools import islice
 from typing import Final, Protocol, TypeAlias
 
 from tautolog.core.errors import ErrorCode
@@ -25,7 +26,6 @@ from tautolog.core.messages.fetch import (
     PartitionData,
 )
 from tautolog.core.metadata import image
-from tautolog.core.partition import reads
 from tautolog.core.partition.flushes import Flushes
 from tautolog.core.partition.in_sync import InSync
 from tautolog.core.partition.results import Appended, failed
@@ -85,6 +85,9 @@ HIGH_WATERMARK: Final = -1
 """In DeleteRecords, this offset means all committed records."""
 
 NO_LEADER_ID: Final = -1
+
+FETCHED_AT_ONCE: Final = 256
+"""The batches that a follower appends with one write. An answer of the leader can have 15,000."""
 
 
 class Partition:
@@ -358,21 +361,23 @@ class Partition:
             self.in_sync.fetched(node_id, broker_epoch, offset, self.log.end_offset, now_ms)
             self.advance_high_watermark()
 
-    def append_fetched(self, records: Buffer, now: Instant) -> None:
-        """On a follower: append the leader's batches.
+    def append_fetched(self, records: Buffer, now: Instant) -> tuple[int, int]:
+        """On a follower: append the leader's batches, but at most `FETCHED_AT_ONCE`. Return their number and their size.
 
         Raises `StorageError`, or `RecordsError` if they do not continue this log.
         """
-        found = list(batches(records))
+        found = list(islice(batches(records), FETCHED_AT_ONCE))
         for batch in found:
             if not check(records, batch.position, batch):
                 raise RecordsError(f"the batch at offset {batch.base_offset} is damaged")
             mend(records, batch)  # an earlier version may have stored it
         if found[0].base_offset < self.log.end_offset:
             raise RecordsError(f"a batch at offset {found[0].base_offset} comes after {self.log.end_offset}")
-        self.log.append(records, found, now)
+        size = found[-1].position + found[-1].size
+        self.log.append(records if size == len(records) else memoryview(records)[:size], found, now)
         if self.flushes is not None:
             self.flushes.appended(found[0].base_offset, self.log.end_offset, self.log.config)
+        return len(found), size
 
     def truncate(self, end_offset: int, then: Action) -> None:
         """On a follower: remove records that the leader does not have.
@@ -526,8 +531,6 @@ class Partition:
                 fetch.arrived(self, size)
             elif stable > before:
                 fetch.complete()
-
-    fetch = reads.fetch
 
     def check_epoch(self, current_leader_epoch: int) -> ErrorCode:
         """Compare the leader epoch of a client with the current one (KIP-320). -1 means that the client knows none."""

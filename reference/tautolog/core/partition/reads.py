@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition, PartitionData
+from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
 from tautolog.core.ports import StorageError
 from tautolog.core.records.batch import HEADER_SIZE, parse
 
-if TYPE_CHECKING:
-    from tautolog.core.partition.partition import Partition
 
-
-def fetch(
+def read_partition(
     partition: Partition,
     wanted: FetchPartition,
     max_bytes: int,

@@ -2,20 +2,17 @@
 
 This module opens and deletes their logs, applies each change of the metadata, and finds the partition for a request.
 
-A change opens logs for about 50 ms. If it has more, they are opened in slices, or when a producer needs them. A log that cannot be opened
+A new state of an open partition applies at once. Logs are opened in slices, or when a producer needs them. A log that cannot be opened
 *sets its partition aside*: requests for it get NOT_LEADER_OR_FOLLOWER, and the other partitions go on. See also `maintenance`.
 """
 
 from __future__ import annotations
 
-import math
 from collections import OrderedDict
 from contextlib import suppress
 from functools import partial
-from itertools import accumulate
 from typing import Final
 
-from tautolog.core import slices
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
@@ -43,8 +40,6 @@ from tautolog.core.topic_partition import TopicPartition
 
 OPEN_AGAIN_MS: Final = 5000
 OPENING: Final = "opening"
-_AT_ONCE: Final = 3
-"""The budgets that one change of the metadata may spend on its partitions before the rest goes into slices."""
 
 
 class Replicas:
@@ -69,7 +64,7 @@ class Replicas:
         self._work = RecoveryWork()
         self._unopened: OrderedDict[TopicPartition, Work | None] = OrderedDict()  # with the recovery, if it has begun
         self._opener: Job | None = None
-        self._spent = 0  # on opening logs, in the current change of the metadata
+        self._changing = False
         self._retried: set[TopicPartition] = set()
         self._led_to: dict[
             TopicPartition, tuple[int, int]
@@ -116,7 +111,6 @@ class Replicas:
         """Called after each change of the metadata."""
         if not self._started:
             self._start()
-        self._spent = 0
         for topic in changes.deleted:
             for index in range(len(topic.partitions)):
                 self._delete(topic, index)
@@ -125,7 +119,11 @@ class Replicas:
             if found is not None:
                 self._update(found, index)
         if self._unopened and (self._opener is None or not self._opener.running):
-            self._opener = self._runtime.slices.start("the opening of logs", self._open_the_rest())
+            self._changing = True
+            try:
+                self._opener = self._runtime.slices.urgent.start("the opening of logs", self._opening_all())
+            finally:
+                self._changing = False
         self._configure(changes)
         for node_id in changes.brokers:
             self.replication.broker_changed(node_id)
@@ -148,39 +146,37 @@ class Replicas:
         elif (partition := self.partitions.get(key)) is not None:
             partition.update(state, self._runtime.now, self._runtime.without)
             self.replication.placed(partition)
-        elif topic.name in INTERNAL:  # the coordinators look for theirs in this step
-            self._spent += self._open(topic, index, math.inf)
-        elif self._spent < _AT_ONCE * slices.BUDGET:
-            self._spent += self._open(topic, index, slices.BUDGET)
         else:
             self._unopened.setdefault(key)
 
     # opening
 
-    def _open_the_rest(self) -> Work:
-        yield slices.BUDGET  # this step has done enough
-        while self._unopened:
-            name, index = next(iter(self._unopened))
-            yield self._open(self._metadata.image.topics[name], index, 5 * FILE)
+    def _opening_all(self) -> Work:
+        try:
+            while self._unopened:
+                yield self._open(*next(iter(self._unopened)))
+        except Exception:
+            self._runtime.after(OPEN_AGAIN_MS, self._metadata.publish)  # for the other logs
+            raise
 
     def open_now(self, topic: str, index: int) -> Partition | None:
         """Open a log that waits for its slice, so that a client can use a topic as soon as it has created it."""
         if (topic, index) in self._unopened and self._unopened[topic, index] is None:
-            self._open(self._metadata.image.topics[topic], index, 5 * FILE)
+            self._open(topic, index)
         return self.partitions.get((topic, index))
 
-    def _open(self, topic: Topic, index: int, most: float) -> int:
-        """Open a partition, and return the cost. If it is more than `most`, the rest of the work is the first to wait for a slice."""
-        key, spent = (topic.name, index), 0
-        work = self._unopened.pop(key, None) or self._opening(topic, index)
+    def _open(self, name: str, index: int) -> int:
+        """Open a partition, and return the cost. If that is long work, do a part of it, and let the rest be the first to continue."""
+        key, spent = (name, index), 0
+        work = self._unopened.pop(key) or self._opening(self._metadata.image.topics[name], index)
         for cost in work:
             spent += cost
-            if spent > most:
+            if spent > 5 * FILE:
                 self._unopened[key] = work
                 self._unopened.move_to_end(key, last=False)
                 return spent
         partition = self.partitions.get(key)
-        return spent + FILE // 2 + (4 * FILE if partition is None or partition.log.segments else 0)
+        return spent + FILE + (2 * FILE if partition is None or partition.log.segments else 0)
 
     def _opening(self, topic: Topic, index: int) -> Work:
         """Recover the log of a partition and begin to serve it."""
@@ -198,6 +194,8 @@ class Replicas:
         self._flush_as_configured(partition)
         partition.update(state, runtime.now, runtime.without)
         self.replication.placed(partition)
+        if topic.name in INTERNAL and not self._changing:  # its coordinator has heard of it when it was not open yet
+            runtime.after(0, partial(self._metadata.repeat, topic.topic_id, index))
 
     def _recovering(self, topic: Topic, index: int) -> Steps[Log | None]:
         """Recover a log from its files. If that fails, set the partition aside and try again later."""
@@ -286,9 +284,7 @@ class Replicas:
         else:
             changed = [name for kind, name in changes.configs if kind == Resource.TOPIC]
         if changed:
-            work = self._configuring(changed)
-            if any(spent > _AT_ONCE * slices.BUDGET for spent in accumulate(work)):
-                self._runtime.slices.start("a change of configs", work)
+            self._runtime.slices.urgent.start("a change of configs", self._configuring(changed))
 
     def _configuring(self, names: list[str]) -> Work:
         for name in names:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from tautolog.core.messages._base import ZERO_UUID
@@ -15,6 +15,7 @@ from tautolog.core.quorum.snapshots import Snapshot
 from tautolog.core.quorum.state import NOBODY, ElectionState
 from tautolog.core.quorum.voters import Voters
 from tautolog.core.runtime import Runtime
+from tautolog.core.slices import Work
 
 TOPIC: Final = METADATA_FOLDER.removesuffix("-0")
 
@@ -35,11 +36,11 @@ class Timing(NamedTuple):
 class StateMachine(Protocol):
     """The replicated state. Each member applies the same values in the same order."""
 
-    def restore(self, values: list[bytes], end_offset: int) -> None:
-        """Start again from a snapshot of everything below `end_offset`."""
+    def restoring(self, values: Iterable[bytes], end_offset: int) -> Work:
+        """Start again from a snapshot of everything below `end_offset`. The state changes only after the last `yield`."""
 
-    def commit(self, values: list[bytes], end_offset: int, epoch: int) -> None:
-        """Apply the next committed values. They end at `end_offset`."""
+    def committing(self, values: list[bytes], end_offset: int) -> Work:
+        """Apply the next committed values, which end at `end_offset`. The state changes only after the last `yield`."""
 
     def snapshot(self) -> Sequence[bytes]:
         """Return the shortest list of values that gives the current state."""

@@ -15,7 +15,7 @@ Each member applies the committed values to its state machine, in the same order
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.begin_quorum_epoch import (
@@ -62,6 +62,8 @@ from tautolog.core.quorum.state import NOBODY, ElectionState
 from tautolog.core.quorum.voters import Voters
 from tautolog.core.runtime import Runtime
 from tautolog.core.situations import Situation
+from tautolog.core.slices import ENTRY, Job, Work
+from tautolog.core.steps import finish
 
 SNAPSHOT_AFTER_BYTES = 256 << 10
 """A new snapshot is written when the log after the last one is larger than this, and larger than twice the last snapshot."""
@@ -97,6 +99,7 @@ class Quorum(Member):
         )
         self._machine = machine
         self._applied = 0
+        self._applier: Job | None = None
         self._leads = False
         self._attempts = self._warn_ms = 0
         self._lost = 0, NOBODY
@@ -111,7 +114,7 @@ class Quorum(Member):
         saved = state.load(self.runtime.storage)
         epoch = max(saved.epoch, self.log.last_epoch)
         self.election = saved if epoch == saved.epoch else ElectionState(epoch)
-        self._restore(content)
+        finish(self._restoring(content))
         if Protection.QUORUM_NO_EPOCH_RESUME in self.without and saved.leader_id == self.node_id:
             self.become_leader([self.node_id])
             return
@@ -267,36 +270,53 @@ class Quorum(Member):
             self._apply()
 
     def _apply(self) -> None:
-        """Apply committed values to the state machine. If the disk cannot read them, try again later."""
-        high_watermark = self.high_watermark
-        committed = self.log.values(self._applied, high_watermark)
-        while True:
-            try:
-                batch = next(committed, None)
-            except StorageError as error:
-                self.runtime.report("error", f"committed metadata cannot be read: {error}")
-                self.runtime.after(READ_AGAIN_MS, self._apply)
-                return
-            if batch is None:
-                break
-            self._applied, epoch, values = batch
-            self._machine.commit(values, self._applied, epoch)
-        if isinstance(self.role, Leader) and not self._leads and self.log.epoch_at(high_watermark - 1) == self.epoch:
+        """Apply committed values to the state machine, unless a job does it already. It also takes the later ones."""
+        if self._applier is None or not self._applier.running:
+            self._applier = self.runtime.slices.urgent.start("a change of the metadata", self._applying())
+
+    def _applying(self, first: Iterable[int] = ()) -> Work:
+        """Do `first`, and apply all values below the high watermark. If the disk cannot read them, try again later."""
+        yield from first
+        reached = -1
+        while reached < self.high_watermark:
+            reached = self.high_watermark
+            committed = self.log.values(self._applied, reached)
+            while True:
+                try:
+                    batch = next(committed, None)
+                except StorageError as error:
+                    self.runtime.report("error", f"committed metadata cannot be read: {error}")
+                    self.runtime.after(READ_AGAIN_MS, self._apply)
+                    return
+                if batch is None:
+                    break
+                end_offset, _, values = batch
+                yield 3 * ENTRY * len(values)
+                yield from self._machine.committing(values, end_offset)
+                self._applied = end_offset
+            self._use_applied()
+
+    def _use_applied(self) -> None:
+        """Lead, resign or write a snapshot. All three depend on the values that are applied, not only committed."""
+        if isinstance(self.role, Leader) and not self._leads and self.log.epoch_at(self._applied - 1) == self.epoch:
             self._leads = True
             self._machine.lead(self.epoch)
-        if self._leads and not self.is_voter and self.log.voters.latest_offset < high_watermark:
+        if self._leads and not self.is_voter and self.log.voters.latest_offset < self._applied:
             self.end_epoch()  # it has removed itself
         enough = max(SNAPSHOT_AFTER_BYTES, 2 * self.log.snapshot_bytes)
         if not self.log.writes_snapshot and self.log.unsnapshotted_bytes > min(enough, self.timing.snapshot_max_bytes):
             self.log.write_snapshot(self._machine.snapshot(), self._applied)
 
     def restored(self, content: Snapshot) -> None:
-        """A snapshot of the leader has replaced the log."""
-        self._restore(content)
+        """A snapshot of the leader has replaced the log. It includes the values that were not applied yet."""
+        if self._applier is not None:
+            self._applier.cancel()
+        work = self._applying(self._restoring(content))
+        self._applier = self.runtime.slices.urgent.start("the load of a snapshot", work)
 
-    def _restore(self, content: Snapshot) -> None:
+    def _restoring(self, content: Snapshot) -> Work:
         self._applied = self.high_watermark = self.log.snapshot.offset
-        self._machine.restore(content.values, self._applied)
+        return self._machine.restoring(content.values, self._applied)
 
     def describe(self) -> DescribeQuorumResponse:
         """Return the members and their positions. Only the leader knows all positions."""

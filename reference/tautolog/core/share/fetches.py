@@ -22,6 +22,7 @@ from tautolog.core.messages.fetch import AbortedTransaction, FetchPartition, Par
 from tautolog.core.metadata import features
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import MayUse, Peer, Request, Token
+from tautolog.core.partition.reads import read_partition
 from tautolog.core.partition.waiting import WaitingFetches
 from tautolog.core.quotas import CONSUMED, Quotas
 from tautolog.core.records.batch import batches
@@ -233,7 +234,7 @@ class ShareFetches:
                 wanted = in_flight.Request(
                     fetch.session.member_id, left, body.batch_size, strict=body.share_acquire_mode == STRICT
                 )
-                log = _log_batches(data.records, data.aborted_transactions, state.end_offset, left)
+                log = _log_batches(data.records, data.aborted_transactions, state, left)
                 acquired = state.acquire(wanted, log, self._runtime.now.monotonic_ms)
                 if acquired:
                     records = _part(data.records, acquired[0].first_offset, acquired[-1].last_offset)
@@ -310,16 +311,17 @@ def _read(shared: SharePartition, fetch: ShareFetch, max_bytes: int) -> Partitio
     if offset is None or offset >= (partition.last_stable_offset if fetch.committed else partition.high_watermark):
         return PartitionData()
     wanted = FetchPartition(partition.index, fetch_offset=offset)
-    return partition.fetch(wanted, min(max_bytes, READ_BYTES), at_least_one=True, committed=fetch.committed)
+    return read_partition(partition, wanted, min(max_bytes, READ_BYTES), at_least_one=True, committed=fetch.committed)
 
 
 def _log_batches(
-    records: Buffer, aborted: list[AbortedTransaction] | None, end_offset: int, wanted: int
+    records: Buffer, aborted: list[AbortedTransaction] | None, state: in_flight.InFlight, wanted: int
 ) -> list[in_flight.LogBatch]:
     """The batches that were read, and whether their transactions were aborted.
 
-    The list ends when it has `wanted` records from `end_offset` on. A fetch cannot acquire more, and a read can have thousands of batches.
+    The list ends when it has `wanted` available or new records. A fetch cannot acquire more, and a read can have thousands of batches.
     """
+    end_offset, enough = state.end_offset, state.enough_at(wanted)
     begin = {one.first_offset: one.producer_id for one in aborted or ()}
     open_now: set[int] = set()
     found = []
@@ -330,6 +332,10 @@ def _log_batches(
         if skipped and batch.is_control:
             open_now.discard(batch.producer_id)  # the end of the aborted transaction
         found.append(in_flight.LogBatch(batch.base_offset, batch.last_offset, skipped and not batch.is_control))
+        if skipped:
+            enough = None  # its records may have counted as available
+        if enough is not None and batch.last_offset >= enough:
+            break
         if batch.base_offset >= end_offset and not skipped:
             wanted -= batch.last_offset - batch.base_offset + 1
             if wanted <= 0:

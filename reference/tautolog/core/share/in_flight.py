@@ -183,7 +183,8 @@ class RunTable:
         self.by_deadline: Index = []
         self.by_member: Index = []
         self.by_write: Index = []
-        self._changed: list[int] = []  # the first offsets of the runs that may be equal to a neighbour
+        self.changed: list[int] = []
+        """The first offsets of the runs that may be equal to a neighbour."""
 
     def is_free(self, run: Run) -> bool:
         """Whether a member can acquire these records: no acknowledgement of them is being stored.
@@ -211,7 +212,7 @@ class RunTable:
             insort(index, (label, run.first))
         if run.state in FINISHED:
             self.finished += run.size
-        self._changed.append(run.first)
+        self.changed.append(run.first)
 
     def withdraw(self, run: Run) -> None:
         """Remove a run from the indexes."""
@@ -260,14 +261,14 @@ class RunTable:
     def join(self) -> None:
         """Join the changed runs with equal neighbours."""
         runs = self.runs
-        for first in sorted(set(self._changed)):
+        for first in sorted(set(self.changed)):
             found = bisect_left(runs, first, key=_FIRST)
             for position in (found + 1, found):
                 if 0 < position < len(runs) and runs[position].continues(runs[position - 1]):
                     self.withdraw(runs[position])
                     for run in self.changing([runs[position - 1]]):
                         run.last = runs.pop(position).last
-        self._changed.clear()
+        self.changed.clear()
 
 
 class InFlight:
@@ -288,6 +289,7 @@ class InFlight:
                 self._append(before, RecordState.AVAILABLE, 0)
             self.end_offset = last + 1
             self._append(first, RecordState(state), deliveries)
+        self._table.changed.clear()  # each run has its own unit, so none can be joined
         self._advance()
 
     # -- reading
@@ -297,6 +299,15 @@ class InFlight:
         if self._table.free:
             return self._table.free[0][1]
         return self.end_offset if self.end_offset - self.start_offset < self.limits.records else None
+
+    def enough_at(self, records: int) -> int | None:
+        """The last offset that a request for so many records can get, or None if it also needs records that are not in flight."""
+        for _, first in self._table.free:
+            run = self._table.at(first)
+            records -= run.size
+            if records <= 0:
+                return max(run.last, sum(run.unit) - 1)  # `acquire` completes the unit
+        return None
 
     def next_deadline(self) -> int | None:
         """The time at which the next lock expires, or None."""

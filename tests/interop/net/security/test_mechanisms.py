@@ -17,6 +17,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import RemoveUserScramCredentialRecord, encode
 from tautolog.core.security.scram import BY_NAME, LoginError
+from tautolog.core.steps import finish
 from tautolog.net.security.client import TOKEN_URL, ClientSecurity
 from tautolog.net.security.mechanisms import advance, with_token
 from tautolog.net.security.policy import Security
@@ -50,7 +51,7 @@ def test_snapshot_has_the_credentials():
     before, after = Metadata(), Metadata()
     records = [KEYS, KEYS._replace(name="gone"), RemoveUserScramCredentialRecord("gone", 1)]
     before.commit([encode(record) for record in records], 3)
-    after.restore(before.snapshot(), 3)
+    finish(after.restoring(before.snapshot(), 3))
     assert after.image.users == {"user": {1: KEYS}}
 
 

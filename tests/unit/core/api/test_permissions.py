@@ -17,6 +17,7 @@ from tautolog.core.node import CONTROLLERS, Disconnect
 from tautolog.core.permissions.authorizer import Authorizer
 from tautolog.core.permissions.check import MOST_LINES
 from tautolog.core.permissions.rules import OPEN, RULES
+from tautolog.core.steps import finish
 
 ANNA = peer_of("anna")
 
@@ -126,7 +127,7 @@ def test_acls_survive_a_restart_and_a_snapshot(world, talk):
     talk.change(deleting("allow anna all topic x.open"))
     before = talk.acls()
     world.restart()
-    world.broker.restore(world.broker.snapshot(), world.broker.metadata.end_offset)
+    finish(world.broker.restoring(world.broker.snapshot(), world.broker.metadata.end_offset))
     assert (talk.acls(), refused(talk, "produce")) == (before, ["x.open:29"])
 
 
