@@ -78,26 +78,7 @@ class Broker(Services):
                 after = control.answer_after(message) if sender.listener == CONTROLLERS else Durable.DATA
                 self.outbox.append(Reply(message.token, answer, after))
         except Exception as error:  # noqa: BLE001  # a failure stays where it happened
-            self._end_request(sender, message, error)
-
-    def _end_request(self, sender: Peer, request: Request, error: Exception) -> None:
-        """End a request whose handler has raised an exception. A `ProtocolError` is the fault of the client, any other is a bug.
-
-        The client cannot know what was done, and a closed connection says exactly this. A forwarded request gets an error instead,
-        because the other broker would send it again after a closed connection, and has more requests on this connection.
-        """
-        invalid = isinstance(error, ProtocolError)
-        local = isinstance(request.token, LocalToken)
-        if sender.forwarder is not None and (local or not isinstance(error, NodeRefused)):
-            code = ErrorCode.INVALID_REQUEST if invalid else ErrorCode.UNKNOWN_SERVER_ERROR
-            self.reply(request.token, code, Durable.NOTHING)
-        elif local:
-            invalid = False  # this node has made the request
-            self.after(RETRY_MS, partial(request.token.then, Failure(FailureKind.RESET, repr(error))))
-        else:
-            self.outbox.append(Disconnect(sender, str(error) if invalid else ""))
-        if not invalid:
-            self.recover(type(request.body).__name__, error)
+            self.end_request(sender, message, error)
 
     def _other(self, sender: Peer, message: Request) -> api.Handle | None:
         """Return the handler for a request of a node, or for a rare request of a client.
@@ -131,7 +112,7 @@ class Broker(Services):
         try:
             answer = self._node_handlers()[key, version](self, sender, request)
         except Exception as error:  # noqa: BLE001  # a failure stays where it happened
-            self._end_request(sender, request, error)
+            self.end_request(sender, request, error)
             return
         if answer is not None:
             self.reply(token, answer)

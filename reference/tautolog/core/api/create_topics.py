@@ -1,16 +1,21 @@
 """CreateTopics, versions 2-7: create topics, or only check whether it is possible.
 
 All valid topics of a request are created together. From version 5 the answer has the configs of each topic (KIP-525), from version 7 also its
-id. The answer comes when the topics are committed in the metadata log.
+id. The answer comes when the topics are committed in the metadata log. A large request is prepared in slices, and other requests can
+overtake it meanwhile.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from functools import partial
+from itertools import accumulate
 
+from tautolog.core import slices
 from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.definitions import Source
+from tautolog.core.controller.controller import Draft, not_controller
 from tautolog.core.controller.creation import DUPLICATE_NAME, Refusal
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import ZERO_UUID
@@ -22,17 +27,44 @@ from tautolog.core.messages.create_topics import (
     CreateTopicsResponse,
 )
 from tautolog.core.metadata.records import MetadataRecord, PartitionRecord, TopicRecord
-from tautolog.core.node import Peer, Request
+from tautolog.core.node import Durable, Peer, Request
 from tautolog.core.services import Services
+from tautolog.core.slices import Work
 
 
-def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
+def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Create the valid topics, and answer with an error for the others. A duplicate name gets one error and no topic."""
     body = request.body
     assert isinstance(body, CreateTopicsRequest)
     counts = Counter(topic.name for topic in body.topics)
     single = [topic for topic in body.topics if counts[topic.name] == 1]
-    outcomes = broker.controller.create_topics(single, validate_only=body.validate_only)
+    twice = [name for name, count in counts.items() if count > 1]
+    drafts: dict[str, Draft] = {}
+    drafting = broker.controller.drafting(single, drafts)
+
+    def the_rest() -> Work:
+        try:
+            yield slices.BUDGET  # this step has done enough
+            yield from drafting
+            yield slices.BUDGET  # the write needs a step of its own
+            _create(broker, request, single, twice, drafts)
+        except Exception as error:  # noqa: BLE001  # a failure ends only this request
+            broker.end_request(peer, request, error)
+
+    if any(spent > slices.BUDGET for spent in accumulate(drafting)):
+        broker.slices.start("CreateTopics", the_rest())
+    else:
+        _create(broker, request, single, twice, drafts)
+
+
+def _create(
+    broker: Services, request: Request, single: list[CreatableTopic], twice: list[str], drafts: dict[str, Draft]
+) -> None:
+    assert isinstance(request.body, CreateTopicsRequest)
+    if broker.quorum.leader is None:  # it has resigned while it made the drafts
+        broker.reply(request.token, not_controller(CreateTopicsResponse), Durable.NOTHING)
+        return
+    outcomes = broker.controller.create_topics(single, drafts, validate_only=request.body.validate_only)
     results = []
     inherited = _inherited(broker)
     for topic, outcome in zip(single, outcomes, strict=True):
@@ -41,7 +73,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         else:
             configs = _configs(inherited, topic) if request.version >= 5 else []
             results.append(_created(topic.name, outcome, configs))
-    results += (_refused(name, DUPLICATE_NAME) for name, count in counts.items() if count > 1)
+    results += (_refused(name, DUPLICATE_NAME) for name in twice)
     broker.controller.answer(request.token, CreateTopicsResponse(0, results))
 
 

@@ -11,9 +11,9 @@ controller.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache, partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from tautolog.core.configs import definitions
 from tautolog.core.configs.broker import BrokerConfig
@@ -27,6 +27,7 @@ from tautolog.core.messages.create_topics import CreatableTopic
 from tautolog.core.metadata import features
 from tautolog.core.metadata.data_version import too_old
 from tautolog.core.metadata.image import Image, Topic
+from tautolog.core.metadata.names import collision_key
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import (
     ConfigRecord,
@@ -41,6 +42,7 @@ from tautolog.core.ports import StorageError, StorageFull
 from tautolog.core.quorum.log import TooLarge
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.runtime import Runtime
+from tautolog.core.slices import RECORD, Work
 
 PRODUCER_IDS_A_BLOCK: Final = 1000
 
@@ -48,6 +50,14 @@ _RESERVED_IDS: Final = frozenset([bytes(16), bytes(15) + b"\x01"])
 """The zero id, and the topic id of the metadata log in Kafka."""
 
 _STORAGE_ERROR: Final = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "The metadata log could not be written.")
+
+
+class Draft(NamedTuple):
+    """The records for a new topic, their encoded values, and the states of the brokers for which they were made."""
+
+    records: list[MetadataRecord]
+    values: list[bytes]
+    brokers: list[tuple[int, bool, bool]]
 
 
 def not_controller(answer: type[Message]) -> Message | ErrorCode:
@@ -113,13 +123,13 @@ class Controller:
         for token, message in waiting.values():
             self.runtime.reply(token, not_controller(type(message)), Durable.NOTHING)
 
-    def write(self, records: Sequence[MetadataRecord]) -> Refusal | None:
-        """Append all records or none. Return the reason if it fails."""
+    def write(self, records: Sequence[MetadataRecord], values: list[bytes] | None = None) -> Refusal | None:
+        """Append all records or none. Return the reason if it fails. `values` are the encoded records, if the caller has them."""
         if not records:
             return None
         if len(records) > creation.MAX_RECORDS:
             return creation.TOO_MANY_RECORDS
-        values = [encode(record) for record in records]
+        values = values or [encode(record) for record in records]
         for node_id in too_old(self.image, values):
             if node_id != self.quorum.node_id:  # the registration of this node may be from before its upgrade
                 text = f"This change needs a newer Tautolog on broker {node_id}: upgrade or unregister it."
@@ -164,8 +174,28 @@ class Controller:
 
     # topics
 
+    def drafting(self, topics: Sequence[CreatableTopic], drafts: dict[str, Draft]) -> Work:
+        """Do most of the work of `create_topics` in advance, and put it into `drafts`. This changes nothing."""
+        if creation.asks_too_much(self.config, topics) or len(topics) > creation.MAX_RECORDS:
+            return
+        for topic in topics:
+            brokers, records = self._broker_states(), self._topic_records(topic)
+            yield 5 * RECORD
+            if not isinstance(records, Refusal):
+                values = []
+                for record in records:
+                    values.append(encode(record))
+                    yield 3 * RECORD
+                drafts[topic.name] = Draft(records, values, brokers)
+
+    def _broker_states(self) -> list[tuple[int, bool, bool]]:
+        return [(one.epoch, one.fenced, one.in_controlled_shutdown) for one in self.image.brokers.values()]
+
+    def _topic_records(self, topic: CreatableTopic) -> list[MetadataRecord] | Refusal:
+        return creation.topic_records(self.image, self.config, topic, self._fresh_id(), self.runtime.chance)
+
     def create_topics(
-        self, topics: Sequence[CreatableTopic], *, validate_only: bool = False
+        self, topics: Sequence[CreatableTopic], drafts: Mapping[str, Draft] | None = None, *, validate_only: bool = False
     ) -> list[Refusal | list[MetadataRecord]]:
         """Create topics, and return their records or a refusal for each one, in order.
 
@@ -175,12 +205,21 @@ class Controller:
             return [creation.TOO_MANY_PARTITIONS for _ in topics]
         if len(topics) > creation.MAX_RECORDS:
             return [creation.TOO_MANY_RECORDS for _ in topics]
-        outcomes = [
-            creation.topic_records(self.image, self.config, topic, self._fresh_id(), self.runtime.chance)
-            for topic in topics
-        ]
+        brokers = self._broker_states()
+        outcomes: list[Refusal | list[MetadataRecord]] = []
+        values: list[bytes] = []
+        for topic in topics:
+            draft = drafts.get(topic.name) if drafts else None
+            # Since the draft, another request may have taken the name, or a broker that it makes a leader may have been fenced.
+            if draft is None or draft.brokers != brokers or collision_key(topic.name) in self.image.colliding:
+                outcome = self._topic_records(topic)
+                values += () if isinstance(outcome, Refusal) else map(encode, outcome)
+            else:
+                outcome = draft.records
+                values += draft.values
+            outcomes.append(outcome)
         records = [record for outcome in outcomes if not isinstance(outcome, Refusal) for record in outcome]
-        refusal = self._check_count(records) if validate_only else self.write(records)
+        refusal = self._check_count(records) if validate_only else self.write(records, values)
         return outcomes if refusal is None else [o if isinstance(o, Refusal) else refusal for o in outcomes]
 
     def delete_topics(self, topics: Sequence[Topic]) -> Refusal | None:

@@ -27,12 +27,13 @@ def place(candidates: Sequence[Candidate], partitions: int, factor: int, chance:
     leaders = len(active) or len(order)
     start, shift = chance.below(leaders), chance.below(max(leaders - 1, 1))
     placed = []
-    for number in range(partitions):
+    period = leaders * max(len(order) - 1, 1)  # after so many partitions, the choices repeat
+    for number in range(min(partitions, period)):
         first = order[(start + number) % leaders]
         turn = (shift + number // leaders) % max(len(order) - 1, 1)
         others = [node for node in order if node is not first]
         placed.append(_choose(first, others[turn:] + others[:turn], factor))
-    return placed
+    return [placed[number % period] for number in range(partitions)]
 
 
 def _by_rack(candidates: Sequence[Candidate]) -> list[Candidate]:
