@@ -10,11 +10,9 @@ If only the active controller can execute a request, the broker forwards it.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from tautolog.core import api, control
-from tautolog.core.errors import ErrorCode, NodeRefused, ProtocolError
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.api_keys import API_VERSIONS
 from tautolog.core.node import (
@@ -22,8 +20,6 @@ from tautolog.core.node import (
     ITSELF,
     Disconnect,
     Durable,
-    Failure,
-    FailureKind,
     Left,
     Peer,
     Ready,
@@ -34,7 +30,6 @@ from tautolog.core.ports import Chance, Instant, Storage
 from tautolog.core.runtime import LocalToken
 from tautolog.core.services import Services
 
-RETRY_MS: Final = 200
 """A request of this node to itself fails after this time, so that its sender does not repeat it at once."""
 
 

@@ -17,7 +17,7 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.brokers import Brokers
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
-from tautolog.core.errors import InvariantBroken
+from tautolog.core.errors import ErrorCode, InvariantBroken, NodeRefused, ProtocolError
 from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.messages._base import Message
@@ -26,7 +26,18 @@ from tautolog.core.metadata import features
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.listed import Listed
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.node import CONTROLLERS, Address, Answer, Disconnect, Durable, FailureKind, Outcome, Peer, Request
+from tautolog.core.node import (
+    CONTROLLERS,
+    Address,
+    Answer,
+    Disconnect,
+    Durable,
+    Failure,
+    FailureKind,
+    Outcome,
+    Peer,
+    Request,
+)
 from tautolog.core.partition.fetches import Fetches
 from tautolog.core.partition.refused import RefusedBatches
 from tautolog.core.partition.replicas import Replicas
@@ -39,7 +50,7 @@ from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.voters import Voters
 from tautolog.core.quotas import Quotas
 from tautolog.core.reloading import reloads
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime import LocalToken, Runtime
 from tautolog.core.share.coordinator import ShareCoordinator
 from tautolog.core.share.dead_letters import DeadLetters
 from tautolog.core.share.fetches import ShareFetches
@@ -53,6 +64,7 @@ from tautolog.core.transactions.verification import Verification
 
 CLIENTS: Final = "PLAINTEXT"
 RELOAD_AGAIN_MS: Final = 5000
+RETRY_MS: Final = 200
 
 
 class Services(Runtime):

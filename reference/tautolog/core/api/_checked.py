@@ -1,7 +1,4 @@
-"""Checks the batches of a large or compressed Produce request in slices, before any of them is appended.
-
-The appends of a transaction stay in one step, because it must not end between the verification of a batch and its append.
-"""
+"""Checks the batches of a large or compressed Produce request in slices, before any of them is appended."""
 
 from __future__ import annotations
 

@@ -13,11 +13,13 @@ from typing import Final
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.produce import ProduceRequest
 from tautolog.core.node import Request
+from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import Appended
 from tautolog.core.protections import Protection
 from tautolog.core.records.batch import Batch, parse
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.services import Services
+from tautolog.core.timers import Action
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.core.transactions.verification import Errors, Question
 
@@ -66,6 +68,38 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
         then(_for_client(errors, request.version))
 
     broker.verification.ask(question, answered)
+
+
+class Confirmation:
+    """Keeps the result of `verified` for a request that is appended in slices, until `release`.
+
+    Between two slices the transaction may end, here or while another broker leads. Then the confirmation is worth nothing.
+    """
+
+    def __init__(self, broker: Services, batches: list[tuple[TopicPartition, Batch]]) -> None:
+        self._broker = broker
+        self._producer_id = batches[0][1].producer_id
+        self._states = {key: self._state(key) for key, _ in batches}
+        broker.verification.hold(self._producer_id)
+
+    @classmethod
+    def of(cls, broker: Services, request: Request) -> Confirmation | None:
+        """Call this in the step in which `verified` answers. None means that no batch has needed a confirmation."""
+        batches = _transactional(broker, request)
+        return cls(broker, batches) if batches else None
+
+    def _state(self, key: TopicPartition) -> tuple[Partition, int] | None:
+        partition = self._broker.replicas.get(*key)
+        return (partition, partition.leader_epoch) if partition is not None and partition.leads else None
+
+    def covers(self, key: TopicPartition) -> bool:
+        """Whether the batches for this partition may still be appended."""
+        ended = self._broker.verification.has_ended(self._producer_id)
+        return not ended and self._states.get(key) == self._state(key)
+
+    def release(self, first: Action) -> None:
+        """Call `first`, and continue the later requests of the producer."""
+        self._broker.verification.release(self._producer_id, first)
 
 
 def _transactional(broker: Services, request: Request) -> list[tuple[TopicPartition, Batch]]:

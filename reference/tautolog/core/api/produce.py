@@ -16,11 +16,12 @@ The max timestamp in the header of a batch is corrected. Compressed records that
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
 from tautolog.core.api._acks import ALL, Awaited, DelayedAnswer, refuse
 from tautolog.core.api._checked import checking_all, survey
-from tautolog.core.api._verified import copy_records, not_in_transaction, verified
+from tautolog.core.api._verified import Confirmation, copy_records, not_in_transaction, verified
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.produce import (
     BatchIndexAndErrorMessage,
@@ -41,6 +42,7 @@ from tautolog.core.partition.validation import Checked, marked_zstd
 from tautolog.core.quotas import PRODUCED
 from tautolog.core.services import Services
 from tautolog.core.slices import BUDGET, FILE, Work
+from tautolog.core.steps import Steps
 from tautolog.core.transactions.verification import Errors
 
 ADVERTISED_SINCE = 0
@@ -51,7 +53,7 @@ ADMIN_CLIENT_ID: Final = "__admin_client"
 _ZSTD_SINCE: Final = 7
 _LEADER_SINCE: Final = 10
 _IDS_SINCE: Final = 13
-_WIDE: Final = 512
+_WIDE: Final = 256
 """A request with more batches is appended in slices, `_AT_ONCE` at a time."""
 _AT_ONCE: Final = 32
 _NO_LEADER: Final = LeaderIdAndEpoch()
@@ -207,7 +209,23 @@ class _Produce:
 
     def _verified(self, outside: Errors) -> None:
         self.outside = outside
-        self._reply(self.append_all())
+        confirmation = Confirmation.of(self.broker, self.request) if self.checks and self._count() > _WIDE else None
+        if confirmation is None:
+            self._reply(self.append_all())
+        else:
+            copy_records(self.body)
+            self.broker.slices.start("a wide Produce", self._appending_transaction(confirmation))
+
+    def _appending_transaction(self, confirmation: Confirmation) -> Work:
+        try:
+            response = yield from self._appending_in_slices(confirmation)
+        except Exception as error:  # noqa: BLE001  # a failure ends only this request
+            confirmation.release(partial(self.broker.end_request, self.peer, self.request, error))
+        else:
+            confirmation.release(partial(self._reply, response))
+
+    def _count(self) -> int:
+        return sum(len(topic.partition_data) for topic in self.body.topic_data)
 
     def _reply(self, response: ProduceResponse | None) -> None:
         if response is not None:
@@ -215,8 +233,8 @@ class _Produce:
 
     def take_turn(self) -> bool:
         """Check the batches. Return True if that was quick; otherwise the request goes on in slices, and answers by itself."""
-        body, turns = self.body, self.broker.replicas.turns
-        if body.transactional_id is None and sum(len(topic.partition_data) for topic in body.topic_data) > _WIDE:
+        turns = self.broker.replicas.turns
+        if self.body.transactional_id is None and self._count() > _WIDE:
             return turns.now_or_later(self.peer, self._appending, None)
         return turns.now_or_later(self.peer, self._checking, self.verify_and_answer)
 
@@ -227,6 +245,10 @@ class _Produce:
         """Check, append and answer a request with very many batches and without a transaction."""
         yield from self._checking()
         yield BUDGET + 1  # `Turns` does not begin the work again after this, and earlier requests append first
+        self._reply((yield from self._appending_in_slices(None)))
+
+    def _appending_in_slices(self, confirmation: Confirmation | None) -> Steps[ProduceResponse | None]:
+        """`append_all`, with pauses."""
         topics = []
         awaited: list[tuple[Awaited, int]] = []
         for topic in self.body.topic_data:
@@ -234,18 +256,23 @@ class _Produce:
             topics.append(TopicProduceResponse(topic.name, topic.topic_id, answers))
             for first in range(0, len(topic.partition_data), _AT_ONCE):
                 batches = topic.partition_data[first : first + _AT_ONCE]
+                if confirmation is not None and self.outside is not None:
+                    name = topic.name if self.request.version < _IDS_SINCE else _name_of(self.broker, topic)[0]
+                    for data in batches:
+                        if not confirmation.covers((name, data.index)):  # every client tries again after this error
+                            self.outside.setdefault((name, data.index), ErrorCode.NOT_ENOUGH_REPLICAS)
                 answers += self._append(topic, batches)
                 awaited += [(one, one[0].leader_epoch) for one in self.awaited]
                 for partition in self.touched:
                     partition.announce()
                 self.awaited, self.touched = [], []
-                yield len(batches) * FILE // 2
+                yield len(batches) * FILE
         for (partition, end_offset, answer), leader_epoch in awaited:
             if partition.leads and partition.leader_epoch == leader_epoch:
                 self.awaited.append((partition, end_offset, answer))
             else:  # the leader has changed between two slices, so other records may have these offsets now
                 refuse(answer, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        self._reply(self._conclude(topics))
+        return self._conclude(topics)
 
 
 def _name_of(broker: Services, topic: TopicProduceData) -> tuple[str, ErrorCode]:

@@ -195,7 +195,11 @@ class Controller:
         return creation.topic_records(self.image, self.config, topic, self._fresh_id(), self.runtime.chance)
 
     def create_topics(
-        self, topics: Sequence[CreatableTopic], drafts: Mapping[str, Draft] | None = None, *, validate_only: bool = False
+        self,
+        topics: Sequence[CreatableTopic],
+        drafts: Mapping[str, Draft] | None = None,
+        *,
+        validate_only: bool = False,
     ) -> list[Refusal | list[MetadataRecord]]:
         """Create topics, and return their records or a refusal for each one, in order.
 

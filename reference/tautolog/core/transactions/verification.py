@@ -135,9 +135,21 @@ class Verification:
                 return
             # Every client tries again after this error.
             errors = dict.fromkeys(question.partitions, ErrorCode.NOT_ENOUGH_REPLICAS)
-        self._outdated.discard(question.producer_id)
-        waiting = self._waiting.pop(question.producer_id)
-        then(errors)
+        self.release(question.producer_id, partial(then, errors))
+
+    def hold(self, producer_id: int) -> None:
+        """Let the later requests of a producer wait until `release`, because one of them is appended in several steps."""
+        self._waiting[producer_id] = []
+
+    def has_ended(self, producer_id: int) -> bool:
+        """Whether a transaction of a producer has ended here since `hold`."""
+        return producer_id in self._outdated
+
+    def release(self, producer_id: int, first: Action) -> None:
+        """Call `first`, and then continue the requests of the producer that wait."""
+        self._outdated.discard(producer_id)
+        waiting = self._waiting.pop(producer_id)
+        first()
         for again in waiting:
             again()
 
