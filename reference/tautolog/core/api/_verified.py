@@ -6,7 +6,7 @@ consumers with `read_committed` would stop there for ever.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
@@ -76,17 +76,17 @@ class Confirmation:
     Between two slices the transaction may end, here or while another broker leads. Then the confirmation is worth nothing.
     """
 
-    def __init__(self, broker: Services, batches: list[tuple[TopicPartition, Batch]]) -> None:
+    def __init__(self, broker: Services, producer_id: int, keys: Iterable[TopicPartition]) -> None:
         self._broker = broker
-        self._producer_id = batches[0][1].producer_id
-        self._states = {key: self._state(key) for key, _ in batches}
-        broker.verification.hold(self._producer_id)
+        self._producer_id = producer_id
+        self._states = {key: self._state(key) for key in keys}
+        broker.verification.hold(producer_id)
 
     @classmethod
-    def of(cls, broker: Services, request: Request) -> Confirmation | None:
+    def of(cls, broker: Services, request: Request, keys: Iterable[TopicPartition]) -> Confirmation | None:
         """Call this in the step in which `verified` answers. None means that no batch has needed a confirmation."""
         batches = _transactional(broker, request)
-        return cls(broker, batches) if batches else None
+        return cls(broker, batches[0][1].producer_id, keys) if batches else None
 
     def _state(self, key: TopicPartition) -> tuple[Partition, int] | None:
         partition = self._broker.replicas.get(*key)

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
+from itertools import filterfalse
 from typing import Final
 
 from tautolog.core.api._acks import ALL, Awaited, DelayedAnswer, refuse
@@ -43,6 +44,7 @@ from tautolog.core.quotas import PRODUCED
 from tautolog.core.services import Services
 from tautolog.core.slices import BUDGET, FILE, Work
 from tautolog.core.steps import Steps
+from tautolog.core.topic_partition import TopicPartition
 from tautolog.core.transactions.verification import Errors
 
 ADVERTISED_SINCE = 0
@@ -209,7 +211,10 @@ class _Produce:
 
     def _verified(self, outside: Errors) -> None:
         self.outside = outside
-        confirmation = Confirmation.of(self.broker, self.request) if self.checks and self._count() > _WIDE else None
+        confirmation = None
+        if self.checks and self._count() > _WIDE:  # a small request has no checks
+            keys = (key for topic in self.body.topic_data for key in self._keys(topic, topic.partition_data))
+            confirmation = Confirmation.of(self.broker, self.request, keys)
         if confirmation is None:
             self._reply(self.append_all())
         else:
@@ -223,6 +228,10 @@ class _Produce:
             confirmation.release(partial(self.broker.end_request, self.peer, self.request, error))
         else:
             confirmation.release(partial(self._reply, response))
+
+    def _keys(self, topic: TopicProduceData, batches: list[PartitionProduceData]) -> list[TopicPartition]:
+        name = topic.name if self.request.version < _IDS_SINCE else _name_of(self.broker, topic)[0]
+        return [(name, data.index) for data in batches]
 
     def _count(self) -> int:
         return sum(len(topic.partition_data) for topic in self.body.topic_data)
@@ -257,10 +266,8 @@ class _Produce:
             for first in range(0, len(topic.partition_data), _AT_ONCE):
                 batches = topic.partition_data[first : first + _AT_ONCE]
                 if confirmation is not None and self.outside is not None:
-                    name = topic.name if self.request.version < _IDS_SINCE else _name_of(self.broker, topic)[0]
-                    for data in batches:
-                        if not confirmation.covers((name, data.index)):  # every client tries again after this error
-                            self.outside.setdefault((name, data.index), ErrorCode.NOT_ENOUGH_REPLICAS)
+                    for key in filterfalse(confirmation.covers, self._keys(topic, batches)):
+                        self.outside.setdefault(key, ErrorCode.NOT_ENOUGH_REPLICAS)  # every client tries again
                 answers += self._append(topic, batches)
                 awaited += [(one, one[0].leader_epoch) for one in self.awaited]
                 for partition in self.touched:
