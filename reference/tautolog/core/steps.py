@@ -26,7 +26,7 @@ def finish(steps: Steps[T]) -> T:
         return result
 
 
-def restarting(begin: Callable[[], Steps[T]], version: Callable[[], int]) -> Steps[T]:
+def restarting(begin: Callable[[], Steps[T]], version: Callable[[], object]) -> Steps[T]:
     """Do the work of `begin()`, and begin again whenever another step has changed `version()`.
 
     So the work may keep positions in files while it pauses, although files are replaced or removed.

@@ -5,12 +5,19 @@ import pytest
 from support.cluster_world import WALL_MS, ClusterWorld
 from tautolog.core import slices
 from tautolog.core.errors import ErrorCode
+from tautolog.core.journal import coordinator_of
 from tautolog.core.log.log import Log
 from tautolog.core.messages import api_keys
 from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.core.messages.init_producer_id import InitProducerIdRequest
 from tautolog.core.messages.metadata import MetadataRequest
+from tautolog.core.messages.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
+from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.messages.write_txn_markers import WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest
 from tautolog.core.metadata.names import OFFSETS_TOPIC
@@ -202,6 +209,38 @@ def test_a_follower_drops_the_rest_of_an_answer_for_a_deleted_topic(world, monke
     world.run(100)
     assert partition.log_end_offset == end_offset
     assert not [name for name in follower.disk.list("") if name.startswith("orders")]
+
+
+# OffsetFetch
+
+
+def fetching_offsets(world, version):
+    """Commit many offsets and ask for all. Return the coordinator while it reads them, and the list that gets the answer."""
+    world.create("wide", WIDE, factor=1)
+    world.create_groups()
+    process = world.processes[coordinator_of(world.controller().broker.image, OFFSETS_TOPIC, "g")]
+    topic = OffsetCommitRequestTopic("wide", partitions=[OffsetCommitRequestPartition(n, 7) for n in range(WIDE)])
+    world.ask(process.node_id, api_keys.OFFSET_COMMIT, 9, OffsetCommitRequest("g", topics=[topic]))
+    world.run(100)
+    answers = []
+    body = OffsetFetchRequest("g", None, [OffsetFetchRequestGroup("g", topics=None)])
+    world.send(process.node_id, api_keys.OFFSET_FETCH, version, body, answers.append)
+    assert world.run(10, lambda: process.broker.slices.busy)
+    return process, answers
+
+
+@pytest.mark.parametrize("version", [7, 9])
+@pytest.mark.parametrize("reloads", [False, True])
+def test_offsets_do_not_look_uncommitted_if_their_group_is_loaded_again_meanwhile(world, version, reloads):
+    process, answers = fetching_offsets(world, version)
+    if reloads:
+        process.step(lambda _: process.broker.groups.reload())
+    assert world.run(1000, lambda: answers)
+    answer = answers[0] if version < 8 else answers[0].groups[0]
+    offsets = [part.committed_offset for topic in answer.topics for part in topic.partitions]
+    assert (answer.error_code, offsets) == (
+        (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, []) if reloads else (0, [7] * WIDE)
+    )
 
 
 # a transactional Produce

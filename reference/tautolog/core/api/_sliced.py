@@ -1,12 +1,28 @@
-"""A request to a coordinator whose work grows with the groups or transactions of the broker. It runs in slices."""
+"""A request whose work grows with its size, or with the groups or transactions of the broker. It runs in slices."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import accumulate
 
-from tautolog.core.node import Disconnect, Peer
+from tautolog.core import slices
+from tautolog.core.node import Disconnect, Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.slices import Work
+
+
+def now_or_in_slices(broker: Services, peer: Peer, request: Request, work: Work) -> None:
+    """Run `work`, which sends the answer. Short work never waits for other jobs, so it keeps the order of the requests."""
+
+    def the_rest() -> Work:
+        try:
+            yield slices.BUDGET  # this step has done enough
+            yield from work
+        except Exception as error:  # noqa: BLE001  # a failure ends only this request
+            broker.end_request(peer, request, error)
+
+    if any(spent > slices.BUDGET for spent in accumulate(work)):
+        broker.slices.start(type(request.body).__name__, the_rest())
 
 
 def in_slices(broker: Services, peer: Peer, what: str, work: Work, reload: Callable[[], None] | None = None) -> None:

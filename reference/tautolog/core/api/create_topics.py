@@ -9,12 +9,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from itertools import accumulate
 
-from tautolog.core import slices
+from tautolog.core.api._sliced import now_or_in_slices
 from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.definitions import Source
-from tautolog.core.controller.controller import Draft, not_controller
+from tautolog.core.controller.controller import not_controller
 from tautolog.core.controller.creation import DUPLICATE_NAME, Refusal
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import ZERO_UUID
@@ -33,37 +32,19 @@ from tautolog.core.slices import Work
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Create the valid topics, and answer with an error for the others. A duplicate name gets one error and no topic."""
+    now_or_in_slices(broker, peer, request, _creating(broker, request))
+
+
+def _creating(broker: Services, request: Request) -> Work:
     body = request.body
     assert isinstance(body, CreateTopicsRequest)
     counts = Counter(topic.name for topic in body.topics)
     single = [topic for topic in body.topics if counts[topic.name] == 1]
-    twice = [name for name, count in counts.items() if count > 1]
-    drafts: dict[str, Draft] = {}
-    drafting = broker.controller.drafting(single, drafts)
-
-    def the_rest() -> Work:
-        try:
-            yield slices.BUDGET  # this step has done enough
-            yield from drafting
-            yield slices.BUDGET  # the write needs a step of its own
-            _create(broker, request, single, twice, drafts)
-        except Exception as error:  # noqa: BLE001  # a failure ends only this request
-            broker.end_request(peer, request, error)
-
-    if any(spent > slices.BUDGET for spent in accumulate(drafting)):
-        broker.slices.start("CreateTopics", the_rest())
-    else:
-        _create(broker, request, single, twice, drafts)
-
-
-def _create(
-    broker: Services, request: Request, single: list[CreatableTopic], twice: list[str], drafts: dict[str, Draft]
-) -> None:
-    assert isinstance(request.body, CreateTopicsRequest)
-    if broker.quorum.leader is None:  # it has resigned while it made the drafts
+    drafts = yield from broker.controller.drafting(single)
+    if broker.quorum.leader is None:  # it has resigned meanwhile
         broker.reply(request.token, not_controller(CreateTopicsResponse), Durable.NOTHING)
         return
-    outcomes = broker.controller.create_topics(single, drafts, validate_only=request.body.validate_only)
+    outcomes = broker.controller.create_topics(single, drafts, validate_only=body.validate_only)
     results = []
     inherited = _inherited(broker)
     for topic, outcome in zip(single, outcomes, strict=True):
@@ -72,7 +53,7 @@ def _create(
         else:
             configs = _configs(inherited, topic) if request.version >= 5 else []
             results.append(_created(topic.name, outcome, configs))
-    results += (_refused(name, DUPLICATE_NAME) for name in twice)
+    results += (_refused(name, DUPLICATE_NAME) for name, count in counts.items() if count > 1)
     broker.controller.answer(request.token, CreateTopicsResponse(0, results))
 
 

@@ -2,14 +2,18 @@
 
 From version 8 a request can name several groups, and version 10 names topics by id. Without a list of topics, the answer has all committed
 offsets of the group. With `require_stable`, an offset that an open transaction has committed gives UNSTABLE_OFFSET_COMMIT (KIP-447).
+
+Many offsets are read in slices. Then each offset is one that the group had at some time between the request and the answer.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from operator import attrgetter
 from typing import cast
 
 from tautolog.core.api._repeats import Level, once, too_often
+from tautolog.core.api._sliced import now_or_in_slices
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.records import OffsetKey
 from tautolog.core.messages._base import ZERO_UUID
@@ -24,39 +28,52 @@ from tautolog.core.messages.offset_fetch import (
     OffsetFetchResponseTopics,
 )
 from tautolog.core.node import Peer, Request
+from tautolog.core.partition.partition import Partition
 from tautolog.core.services import Services
+from tautolog.core.slices import RECORD, Work
+from tautolog.core.steps import Steps, restarting
 
 NOTHING = -1
+_AT_ONCE = 100
 _BY_NAME = Level(attrgetter("name"), "partition_indexes")
 _BY_ID = Level(attrgetter("topic_id"), "partition_indexes")
 
 
-def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
+def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Answer with the committed offsets of each group, or with an error for it. -1 means no committed offset."""
-    body = cast("OffsetFetchRequest", request.body)
-    answer = _answer(broker, request)
-    if answer is not None:
-        broker.groups.journal.reply(
-            [group.group_id for group in body.groups] if request.version >= 8 else [body.group_id],
-            request.token,
-            answer,
-        )
+    now_or_in_slices(broker, peer, request, _answering(broker, request))
 
 
-def _answer(broker: Services, request: Request) -> OffsetFetchResponse:
+def _answering(broker: Services, request: Request) -> Work:
     body = cast("OffsetFetchRequest", request.body)
-    if request.version < 8:
-        return _one_group(broker, request.version, body)
-    answer = OffsetFetchResponse()
-    for group, refused in zip(body.groups, too_often(group.group_id for group in body.groups), strict=True):
+    journal, version = broker.groups.journal, request.version
+
+    def state(name: str) -> tuple[ErrorCode, Partition | None, int]:
+        partition = journal.partition(name)
+        return journal.check(name), partition, -1 if partition is None else partition.leader_epoch
+
+    # A group that moves or is loaded again lacks offsets, which would look as if they had never been committed. So the work restarts.
+    if version < 8:
+        old = yield from restarting(partial(_one_group, broker, version, body), partial(state, body.group_id))
+        journal.reply([body.group_id], request.token, old)
+        return
+    names = [group.group_id for group in body.groups]
+    answers, states = [], []
+    for group, refused in zip(body.groups, too_often(names), strict=True):
+        yield RECORD
         if refused:
-            answer.groups.append(OffsetFetchResponseGroup(group.group_id, error_code=ErrorCode.INVALID_REQUEST))
+            answers.append(OffsetFetchResponseGroup(group.group_id, error_code=ErrorCode.INVALID_REQUEST))
         else:
-            answer.groups.append(_group(broker, request.version, group, stable=body.require_stable))
-    return answer
+            reading = partial(_group, broker, version, group, stable=body.require_stable)
+            answers.append((yield from restarting(reading, partial(state, group.group_id))))
+        states.append(state(group.group_id))
+    for number, name in enumerate(names[:-1]):
+        if not answers[number].error_code and state(name) != states[number]:  # what was read may never be committed
+            answers[number] = OffsetFetchResponseGroup(name, error_code=ErrorCode.NOT_COORDINATOR)
+    journal.reply(names, request.token, OffsetFetchResponse(groups=answers))
 
 
-def _one_group(broker: Services, version: int, body: OffsetFetchRequest) -> OffsetFetchResponse:
+def _one_group(broker: Services, version: int, body: OffsetFetchRequest) -> Steps[OffsetFetchResponse]:
     """Unlike in Kafka, an error of the group is always in each named partition too.
 
     aiokafka reads only these errors. It takes an answer without partitions for "no committed offset", and resets its position.
@@ -68,13 +85,13 @@ def _one_group(broker: Services, version: int, body: OffsetFetchRequest) -> Offs
         asked = [(topic.name, topic.partition_indexes) for topic in once(body.topics, _BY_NAME)]
     response = OffsetFetchResponse(error_code=error if version >= 2 else ErrorCode.NONE)
     for name, indexes in asked:
-        topic_id = _id_of(broker, name)
-        parts = [
-            OffsetFetchResponsePartitions(index, NOTHING, error_code=error)
-            if error
-            else _partition(broker, body.group_id, name, topic_id, index, stable=body.require_stable)
-            for index in indexes
-        ]
+        if error:
+            parts = [OffsetFetchResponsePartitions(index, NOTHING, error_code=error) for index in indexes]
+        else:
+            found = yield from _topic(
+                broker, body.group_id, name, _id_of(broker, name), indexes, stable=body.require_stable
+            )
+            parts = found.partitions
         response.topics.append(
             OffsetFetchResponseTopic(
                 name,
@@ -95,7 +112,7 @@ def _one_group(broker: Services, version: int, body: OffsetFetchRequest) -> Offs
 
 def _group(
     broker: Services, version: int, wanted: OffsetFetchRequestGroup, *, stable: bool
-) -> OffsetFetchResponseGroup:
+) -> Steps[OffsetFetchResponseGroup]:
     error = broker.groups.journal.check(wanted.group_id) or broker.groups.offsets.check_fetch(
         wanted.group_id, wanted.member_id, wanted.member_epoch
     )
@@ -106,19 +123,29 @@ def _group(
         for name, indexes in broker.groups.offsets.positions(wanted.group_id):
             topic_id = _id_of(broker, name)
             if version < 10 or topic_id != ZERO_UUID:
-                answer.topics.append(_topic(broker, wanted.group_id, name, topic_id, indexes, stable=stable))
+                answer.topics.append(
+                    (yield from _topic(broker, wanted.group_id, name, topic_id, indexes, stable=stable))
+                )
         return answer
     for topic in once(wanted.topics, _BY_NAME if version < 10 else _BY_ID):
         if version < 10:
             topic_id = _id_of(broker, topic.name)
             answer.topics.append(
-                _topic(broker, wanted.group_id, topic.name, topic_id, topic.partition_indexes, stable=stable)
+                (
+                    yield from _topic(
+                        broker, wanted.group_id, topic.name, topic_id, topic.partition_indexes, stable=stable
+                    )
+                )
             )
             continue
         known = broker.image.by_id.get(topic.topic_id)
         if known is not None:
             answer.topics.append(
-                _topic(broker, wanted.group_id, known.name, topic.topic_id, topic.partition_indexes, stable=stable)
+                (
+                    yield from _topic(
+                        broker, wanted.group_id, known.name, topic.topic_id, topic.partition_indexes, stable=stable
+                    )
+                )
             )
             continue
         unknown = [
@@ -131,8 +158,12 @@ def _group(
 
 def _topic(
     broker: Services, group_id: str, name: str, topic_id: bytes, indexes: list[int], *, stable: bool
-) -> OffsetFetchResponseTopics:
-    parts = [_partition(broker, group_id, name, topic_id, index, stable=stable) for index in indexes]
+) -> Steps[OffsetFetchResponseTopics]:
+    parts = []
+    for first in range(0, len(indexes), _AT_ONCE):
+        some = indexes[first : first + _AT_ONCE]
+        yield len(some) * RECORD // 2
+        parts += [_partition(broker, group_id, name, topic_id, index, stable=stable) for index in some]
     return OffsetFetchResponseTopics(name, topic_id, parts)
 
 

@@ -42,7 +42,8 @@ from tautolog.core.ports import StorageError, StorageFull
 from tautolog.core.quorum.log import TooLarge
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.runtime import Runtime
-from tautolog.core.slices import RECORD, Work
+from tautolog.core.slices import RECORD
+from tautolog.core.steps import Steps
 
 PRODUCER_IDS_A_BLOCK: Final = 1000
 
@@ -174,10 +175,11 @@ class Controller:
 
     # topics
 
-    def drafting(self, topics: Sequence[CreatableTopic], drafts: dict[str, Draft]) -> Work:
-        """Do most of the work of `create_topics` in advance, and put it into `drafts`. This changes nothing."""
+    def drafting(self, topics: Sequence[CreatableTopic]) -> Steps[dict[str, Draft]]:
+        """Do most of the work of `create_topics` in advance. This changes nothing."""
+        drafts: dict[str, Draft] = {}
         if creation.asks_too_much(self.config, topics) or len(topics) > creation.MAX_RECORDS:
-            return
+            return drafts
         for topic in topics:
             brokers, records = self._broker_states(), self._topic_records(topic)
             yield 5 * RECORD
@@ -187,6 +189,8 @@ class Controller:
                     values.append(encode(record))
                     yield 3 * RECORD
                 drafts[topic.name] = Draft(records, values, brokers)
+        yield RECORD * sum(len(draft.records) for draft in drafts.values())  # for the write, so that it begins a slice
+        return drafts
 
     def _broker_states(self) -> list[tuple[int, bool, bool]]:
         return [(one.epoch, one.fenced, one.in_controlled_shutdown) for one in self.image.brokers.values()]

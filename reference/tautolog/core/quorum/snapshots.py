@@ -24,7 +24,7 @@ from tautolog.core.quorum.records import (
     snapshot_header,
     voters_record,
 )
-from tautolog.core.records.batch import batches, check
+from tautolog.core.records.batch import Batch, batches, check
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Pair, batch_records, build
 
@@ -45,9 +45,12 @@ class SnapshotId(NamedTuple):
 
 
 class Snapshot(NamedTuple):
-    """The content of a snapshot: the records of the state machine, and the voters if there are any."""
+    """The content of a snapshot: the records of the state machine, and the voters if there are any.
 
-    values: list[bytes]
+    `values` can be read once. They are decoded then, so that the reader can spread this work over many steps.
+    """
+
+    values: Iterable[bytes]
     voters: list[Voter] | None
 
 
@@ -82,20 +85,20 @@ def encoded(
 
 def decode(data: Buffer, name: str) -> Snapshot:
     """Return the content of a snapshot file. Raises `RecordsError` if the file is damaged or incomplete."""
-    values: list[bytes] = []
+    found: list[Batch] = []
     voters = None
     complete = False
     for batch in batches(data):
         if complete or not check(data, batch.position, batch):
             raise RecordsError(f"{name} is damaged at byte {batch.position}")
+        if not batch.is_control:
+            found.append(batch)
+            continue
         for record in batch_records(data, batch):
-            if not batch.is_control:
-                values.append(record.value or b"")
-                continue
             kind = control_type(record)
             complete = kind == ControlType.SNAPSHOT_FOOTER
             if kind == ControlType.KRAFT_VOTERS:
                 voters = read_voters(record)
     if not complete:
         raise RecordsError(f"{name} has no end")
-    return Snapshot(values, voters)
+    return Snapshot((record.value or b"" for batch in found for record in batch_records(data, batch)), voters)
