@@ -24,7 +24,7 @@ def test_crash_during_snapshot_installation_keeps_the_snapshot():
     data = snapshots.encode([b"committed"], [], epoch=2, wall_ms=0)
     log.install(SnapshotId(3, 2), data, lambda _: None)  # the node ends before the snapshot is known to be durable
     again = MetadataLog(Runtime(disk, chance), Voters([]))
-    assert again.open().values == [b"committed"]
+    assert list(again.open().values) == [b"committed"]
     assert (again.start_offset, again.end_offset, again.last_epoch) == (3, 3, 2)
 
 
