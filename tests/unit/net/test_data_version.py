@@ -68,7 +68,7 @@ def test_unknown_metadata_record_stops_the_node_with_one_sentence():
 def test_follower_does_not_skip_an_unknown_metadata_record(monkeypatch):
     world = ClusterWorld(1).start()
     (newer,) = [process.broker for process in world.processes.values() if process.broker.quorum.leader]
-    monkeypatch.setattr(newer, "commit", lambda *_: None)
+    monkeypatch.setattr(newer, "committing", lambda *_: iter(()))
     newer.quorum.append([bytes([1, 99, 0])])
     with pytest.raises(StorageError, match="a newer Tautolog"):
         world.run(5000)

@@ -180,16 +180,20 @@ class Controller:
         drafts: dict[str, Draft] = {}
         if creation.asks_too_much(self.config, topics) or len(topics) > creation.MAX_RECORDS:
             return drafts
+        count = 0
         for topic in topics:
             brokers, records = self._broker_states(), self._topic_records(topic)
             yield 5 * RECORD
             if not isinstance(records, Refusal):
+                count += len(records)
+                if count > creation.MAX_RECORDS:  # the request is refused
+                    return drafts
                 values = []
                 for record in records:
                     values.append(encode(record))
                     yield 3 * RECORD
                 drafts[topic.name] = Draft(records, values, brokers)
-        yield RECORD * sum(len(draft.records) for draft in drafts.values())  # for the write, so that it begins a slice
+        yield RECORD * count  # for the write, so that it begins a slice
         return drafts
 
     def _broker_states(self) -> list[tuple[int, bool, bool]]:

@@ -92,8 +92,18 @@ class Verification:
         The producer must not be waiting already.
         """
         question.deadline_ms = self._runtime.now.monotonic_ms + PATIENCE_MS
-        self._waiting[question.producer_id] = []
-        self._send(question, then)
+        self.hold(question.producer_id)
+        self._guarded(self._send, question, then)
+
+    def _guarded(self, step: Callable[..., None], question: Question, *arguments: object) -> None:
+        """After an exception no answer comes, and all later requests of the producer would wait for it."""
+        waiting = self._waiting[question.producer_id]
+        try:
+            step(question, *arguments)
+        except Exception:
+            if self._waiting.get(question.producer_id) is waiting:
+                self.release(question.producer_id, lambda: None)
+            raise
 
     def marker_written(self, producer_id: int) -> None:
         """A transaction of this producer has ended here. An answer that is under way may be older (KAFKA-14884)."""
@@ -119,7 +129,12 @@ class Verification:
             ]
         )
         self._channel.send(
-            leader, CHANNEL, *ADD_PARTITIONS, body, partial(self._answered, question, then), timeout_ms=TIMEOUT_MS
+            leader,
+            CHANNEL,
+            *ADD_PARTITIONS,
+            body,
+            partial(self._guarded, self._answered, question, then),
+            timeout_ms=TIMEOUT_MS,
         )
 
     def _leader_epochs(self, question: Question) -> list[int]:
@@ -131,14 +146,14 @@ class Verification:
         outdated = question.producer_id in self._outdated or self._leader_epochs(question) != question.leader_epochs
         if outdated or not _NOT_READY.isdisjoint(errors.values()):
             if self._runtime.now.monotonic_ms < question.deadline_ms:
-                self._runtime.after(RETRY_MS, partial(self._send, question, then))
+                self._runtime.after(RETRY_MS, partial(self._guarded, self._send, question, then))
                 return
             # Every client tries again after this error.
             errors = dict.fromkeys(question.partitions, ErrorCode.NOT_ENOUGH_REPLICAS)
         self.release(question.producer_id, partial(then, errors))
 
     def hold(self, producer_id: int) -> None:
-        """Let the later requests of a producer wait until `release`, because one of them is appended in several steps."""
+        """Let the later requests of a producer wait until `release`, because an earlier one takes several steps."""
         self._waiting[producer_id] = []
 
     def has_ended(self, producer_id: int) -> bool:

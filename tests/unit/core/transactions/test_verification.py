@@ -47,6 +47,15 @@ def test_unknown_producer_must_begin_with_sequence_zero_in_transaction_version_t
     assert produce(world, version, batch(7)) == [error]
 
 
+def test_producer_does_not_wait_for_a_question_that_an_exception_has_ended(world, monkeypatch, contained):
+    body = ProduceRequest("payments", -1, 1000, [TopicProduceData("orders", partition_data=[batch(0)])])
+    with monkeypatch.context() as patch:
+        patch.setattr(verification, "coordinator_of", lambda *_: 1 // 0)
+        world.ask(body, 12)
+    assert type(contained.pop()) is ZeroDivisionError
+    assert produce(world, 12, batch(0)) == [0]
+
+
 def test_request_with_two_epochs_opens_no_transaction_that_never_ends(world):
     assert produce(world, 12, batch(0), batch(0, 1, epoch=9)) == [ErrorCode.INVALID_PRODUCER_ID_MAPPING] * 2
     assert produce(world, 12, batch(0, epoch=9), batch(0)) == [ErrorCode.INVALID_PRODUCER_ID_MAPPING] * 2
