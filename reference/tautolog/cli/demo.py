@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import option_types, printing
 from tautolog.cli.errors import BUG, USAGE, Usage
 from tautolog.cli.printing import count
 from tautolog.client import library as client_library
@@ -25,7 +25,11 @@ EPILOG = "Names for --break: " + "; ".join(f"{name} ({what})" for name, what in 
 
 @click.command(epilog=EPILOG)
 @click.option(
-    "--out", type=click.Path(path_type=Path), default=Path("tautolog-demo"), show_default=True, help="Output folder."
+    "--out",
+    type=option_types.Path(path_type=Path),
+    default=Path("tautolog-demo"),
+    show_default=True,
+    help="Output folder.",
 )
 @click.option("--brokers", type=click.IntRange(1, 9), help="Number of brokers.  [default: 3, or 1 with --break]")
 @click.option("--break", "defect", metavar="NAME", help="Add a defect to the broker. The verdict becomes 'violated'.")

@@ -18,6 +18,7 @@ from typing import Any, Final
 import attrs
 import click
 
+from tautolog.cli import option_types
 from tautolog.cli.addresses import parse_address
 from tautolog.cli.errors import Usage
 from tautolog.core.node import Address
@@ -32,9 +33,14 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option("--log-level", type=click.Choice(["error", "warning", "info"]), default="info", show_default=True)
     @click.option("--log-format", type=click.Choice(FORMATS), help="Plain lines, or JSON objects.  [default: plain]")
     @click.option(
-        "--audit-log", metavar="FILE", help="Append refused logins and requests to this file, not to the log."
+        "--audit-log",
+        metavar="FILE",
+        type=option_types.Path(),
+        help="Append refused logins and requests to this file, not to the log.",
     )
-    @click.option("--slow-request-ms", type=click.IntRange(1), help="Log each request that takes at least this time.")
+    @click.option(
+        "--slow-request-ms", type=option_types.Milliseconds(1), help="Log each request that takes at least this time."
+    )
     @click.option(
         "--metrics",
         metavar="HOST:PORT",
@@ -47,7 +53,7 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
         "--console-config",
         "--command-config",  # the name in the messages of all clients
         "console_config",
-        type=click.Path(exists=True, dir_okay=False),
+        type=option_types.Path(exists=True, dir_okay=False),
         help="The client configs of the console, such as its login.",
     )
     @functools.wraps(command)

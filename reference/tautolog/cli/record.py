@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import option_types, printing
 from tautolog.cli.check import check_one, print_verdict
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options, pairs
@@ -50,8 +50,12 @@ class Workload(NamedTuple):
 
 
 @click.command(context_settings={"show_default": True})
-@click.option("--seconds", type=click.FloatRange(1, 86_400), default=60, help="How long the producers send.")
-@click.option("--out", type=click.Path(dir_okay=False, path_type=Path), default="history.jsonl", help="The history.")
+@click.option(
+    "--seconds", type=option_types.Amount("seconds", 1, 86_400), default=60, help="How long the producers send."
+)
+@click.option(
+    "--out", type=option_types.Path(dir_okay=False, path_type=Path), default="history.jsonl", help="The history."
+)
 @click.option(
     "--chaos", metavar="FAULT,…", help="Start three Tautolog brokers, and cause these faults: kill, pause, cut."
 )

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
 from tautolog.client import configs as client_config
 from tautolog.client.cluster import Cluster
@@ -19,7 +19,7 @@ BOOTSTRAP: Final = "127.0.0.1:9092"
 command_config_option = click.option(
     "--command-config",
     metavar="FILE",
-    type=click.Path(path_type=Path),
+    type=option_types.Path(path_type=Path),
     envvar="TAUTOLOG_COMMAND_CONFIG",
     show_envvar=True,
     help="Read client configs from a file with lines NAME=VALUE, such as those for TLS and SASL.",

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from tautolog.cli import errors, printing
+from tautolog.cli import errors, option_types, printing
 from tautolog.cli.addresses import parse_address
 from tautolog.cli.errors import BUG, DONE, Usage
 from tautolog.cli.observing import Observing, observing_options
@@ -24,7 +24,7 @@ POLICIES = ("never", "interval", "always")
 
 
 @click.command()
-@click.option("--data", type=click.Path(path_type=Path), help="Data directory.  [default: ./tautolog-data]")
+@click.option("--data", type=option_types.Path(path_type=Path), help="Data directory.  [default: ./tautolog-data]")
 @click.option(
     "--listen", metavar="HOST:PORT", help="Address to listen on. Port 0 takes a free port.  [default: 127.0.0.1:9092]"
 )
@@ -41,14 +41,16 @@ POLICIES = ("never", "interval", "always")
 )
 @click.option(
     "--fsync-interval-ms",
-    type=click.IntRange(1),
+    type=option_types.Milliseconds(1),
     help="Time between syncs with --fsync interval.  [default: 1000]",
 )
 @click.option(
     "--set", "pairs", metavar="NAME=VALUE", multiple=True, help="Set a broker config, by its name in Kafka. Repeatable."
 )
 @click.option(
-    "--config", type=click.Path(path_type=Path), help="Read broker configs from a file: TOML, or lines NAME=VALUE."
+    "--config",
+    type=option_types.Path(path_type=Path),
+    help="Read broker configs from a file: TOML, or lines NAME=VALUE.",
 )
 @click.option(
     "--brokers", type=click.IntRange(1, 99), help="Run a cluster with this number of brokers, each in its own process."

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import option_types, printing
 from tautolog.cli.addresses import parse_address
 from tautolog.cli.remote import cluster_options
 from tautolog.client.cluster import Cluster
@@ -52,7 +52,11 @@ metrics_option = click.option(
 
 @click.command()
 @click.option(
-    "--interval", type=click.FloatRange(0.1, 3600), default=5.0, show_default=True, help="Seconds between two readings."
+    "--interval",
+    type=option_types.Amount("seconds", 0.1, 3600),
+    default=5.0,
+    show_default=True,
+    help="Seconds between two readings.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @metrics_option

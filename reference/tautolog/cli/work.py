@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from tautolog.cli import logs, printing
+from tautolog.cli import logs, option_types, printing
 from tautolog.cli.errors import DONE, USAGE, Usage
 from tautolog.cli.remote import command_config_option
 from tautolog.client import configs as client_config
@@ -46,7 +46,12 @@ if TYPE_CHECKING:
 @click.option("--metrics", metavar="HOST:PORT", help="Serve Prometheus metrics, and /health for health checks.")
 @click.option("--status", is_flag=True, help="Show the state of the group's workers, and run none.")
 @click.option("--supervisor", type=int, hidden=True, help="The socket of the process that started this one.")
-@click.option("--history", metavar="FILE", help="Write the events of the worker to FILE, for tautolog check.")
+@click.option(
+    "--history",
+    metavar="FILE",
+    type=option_types.Path(),
+    help="Write the events of the worker to FILE, for tautolog check.",
+)
 @click.option(
     "--log-level",
     type=click.Choice(["error", "warning", "info"]),
