@@ -36,6 +36,7 @@ RETRY_MS: Final = 20
 TRY_MS: Final = 3000
 """The timeout for one controller. After that, there may be another one."""
 TIMEOUT_MS: Final = 30_000
+_NO_ANSWER: Final = Failure(FailureKind.TIMED_OUT, "the controller has not answered")
 
 Local: TypeAlias = Callable[[int, int, Message, Peer | None, LocalToken], None]
 """Handles a request in this process: key, version, body, client, and the token for the answer."""
@@ -66,8 +67,19 @@ class ControllerChannel:
 
         `client` is the sender of a forwarded request.
         """
+
+        def end(outcome: Outcome) -> None:
+            nonlocal ended
+            if not ended:
+                ended = True
+                lost.cancel()
+                then(outcome)
+
+        ended = False
+        # An exception between two attempts would leave the sender waiting for ever, and a broker without its next heartbeat.
+        lost = self._runtime.after(timeout_ms + TRY_MS, partial(end, _NO_ANSWER))
         deadline_ms = self._runtime.now.monotonic_ms + timeout_ms
-        self._try(deadline_ms, channel if client in {None, ITSELF} else FORWARDED, key, versions, body, client, then)
+        self._try(deadline_ms, channel if client in {None, ITSELF} else FORWARDED, key, versions, body, client, end)
 
     def _try(
         self,

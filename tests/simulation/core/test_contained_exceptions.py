@@ -11,10 +11,14 @@ import pytest
 
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
+from tautolog.core import channel
+from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatResponse
 from tautolog.core.reloading import REPLICATED
 from tautolog.net.node import Driver, Fsync
 from tautolog.sim.choices import Seeded
+from tautolog.sim.cluster import Cluster
 from tautolog.sim.scheduler import MILLISECOND
+from tautolog.sim.world import World
 from tautolog_checkers import Outcome
 
 PAUSE_MS = 300
@@ -94,3 +98,21 @@ def test_guarantees_hold_with_exceptions_at_random_places(profile, seed, monkeyp
     failed = [line for line in result.history.splitlines() if b'"failed"' in line]
     assert (result.outcome, failed) == (Outcome.HOLDS, []), (list(result.verdict.forbidden), bugs.struck)
     assert len(bugs.struck) > 3
+
+
+def test_broker_sends_heartbeats_again_after_an_exception_on_the_way_to_the_controller(monkeypatch, contained):
+    def failing(answer):
+        if isinstance(answer, BrokerHeartbeatResponse) and len(contained) < 3:
+            raise BugError
+        return elsewhere(answer)
+
+    elsewhere = channel._elsewhere
+    monkeypatch.setattr(Driver, "contain", lambda *_: None)
+    with World(Seeded(1)) as world:
+        cluster = Cluster(world, ["a", "b", "c"])
+        cluster.start()
+        monkeypatch.setattr(channel, "_elsewhere", failing)
+        world.run_for(20_000)
+        assert [type(error) for error in contained] == [BugError] * 3
+        contained.clear()
+        assert [broker.active for broker in cluster.brokers[0].node.image.brokers.values()] == [True] * 3
