@@ -13,11 +13,13 @@ from tautolog_checkers.checker import CheckError, check_history
 from tautolog_checkers.gc_pause import gc_paused
 from tautolog_checkers.history.events import History
 from tautolog_checkers.history.formats import READERS, read_history
-from tautolog_checkers.history.packed import MAGIC, log_blocks
+from tautolog_checkers.history.loading import MAGIC
+from tautolog_checkers.history.packed import log_blocks
 from tautolog_checkers.kafka.rules import RulesError
 from tautolog_checkers.linearizability.limits import Budget, LimitReached
 from tautolog_checkers.linearizability.log_stream import NAME, NeedsAllError, check_blocks
 from tautolog_checkers.verdict import Outcome, Verdict
+from tautolog_files import expand
 
 DRAWN = 40_000
 """If a picture is requested, histories with at most this many events get a certificate, too."""
@@ -99,6 +101,8 @@ def _check_loaded(path: str | Path, options: Options, *, keep: bool) -> tuple[Ch
             )
     except (LimitReached, MemoryError) as reached:
         verdict = Verdict(outcome=Outcome.UNKNOWN, reason=str(reached) or "there is no more memory")
+    except RecursionError:
+        raise CheckError("a value is nested too deep to be checked") from None
     except RulesError as error:
         raise CheckError(str(error)) from error
     loaded = time.perf_counter() if loaded is None else loaded
@@ -123,10 +127,10 @@ def _streamed(path: str | Path, options: Options, look: Callable[[], None] | Non
         or options.format not in {None, "packed"}
         or options.initial
         or options.certificate
-        or not Path(path).is_file()  # a pipe can be read only once
+        or not expand(path).is_file()  # a pipe can be read only once
     ):
         return None
-    with Path(path).open("rb") as file:
+    with expand(path).open("rb") as file:
         if file.read(len(MAGIC)) != MAGIC:
             return None
         file.seek(0)

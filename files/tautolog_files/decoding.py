@@ -18,6 +18,7 @@ from tautolog_files.errors import UnreadableError, size_text
 from tautolog_files.paths import Source, expand, name_of
 
 _PIECE = 1 << 18
+_RATIO, _RATIO_FROM = 200, 256 << 20  # what people bring compresses less, or is small
 _HEAD = 10  # the longest signature
 
 _COMPRESSIONS = {
@@ -46,7 +47,8 @@ _CONTROL = re.compile(r"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
 def utf8_pieces(source: Source, unpacked: int | None) -> Generator[bytes]:
     """Yield the content as soon as it arrives: unpacked, without a BOM, and as UTF-8 if it was UTF-16 or UTF-32.
 
-    Other bytes pass unchanged.
+    Other bytes pass unchanged. A compressed file may unpack to `unpacked` bytes, and a large one to 200 times its
+    size. With None it has neither limit, which suits a caller that keeps nothing in memory.
     """
     name = name_of(source)
     try:
@@ -85,6 +87,7 @@ class _Stream(io.RawIOBase):
     def __init__(self, pieces: Iterator[bytes]) -> None:
         self._pieces = pieces
         self._rest = memoryview(b"")
+        self.taken = 0
 
     def readable(self) -> bool:
         return True
@@ -93,6 +96,7 @@ class _Stream(io.RawIOBase):
         self._rest = self._rest or memoryview(next(self._pieces, b""))
         size = min(len(buffer), len(self._rest))
         buffer[:size], self._rest = self._rest[:size], self._rest[size:]
+        self.taken += size
         return size
 
 
@@ -104,19 +108,20 @@ def _unpack(pieces: Iterator[bytes], kind: str, name: str, limit: int | None) ->
         module = import_module(module_name)
     except ImportError:  # bz2 and lzma are optional parts of Python
         raise UnreadableError(name, f"it is a {kind} file, which this Python cannot read: unpack it first") from None
-    size = 0
+    size, packed = 0, _Stream(pieces)
     try:
-        with module.open(io.BufferedReader(_Stream(pieces))) as file:
+        with module.open(io.BufferedReader(packed)) as file:
             while piece := file.read1(_PIECE):
                 size += len(piece)
-                if limit is not None and size > limit:
-                    raise UnreadableError(name, f"it unpacks to more than the limit of {size_text(limit)}")
+                if limit is not None and size > min(limit, max(_RATIO_FROM, _RATIO * packed.taken)):
+                    most = size_text(limit) if size > limit else f"{_RATIO} times its size"
+                    raise UnreadableError(name, f"it unpacks to more than the limit of {most}: unpack it first")
                 yield piece
     except EOFError as error:
         raise UnreadableError(name, f"the {kind} file is cut off") from error
     except (OSError, zlib.error, getattr(module, "LZMAError", OSError)) as error:
         raise UnreadableError(name, f"the {kind} file is damaged: {error}") from error
-    except MemoryError:  # the header of an xz file says how much to allocate
+    except MemoryError:  # also because the header of an xz file says how much to allocate
         raise UnreadableError(name, f"the {kind} file needs more memory than there is") from None
 
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import re
 import tomllib
+from collections.abc import Iterable, Iterator
 from typing import Any
 
-from tautolog_files.errors import UnreadableError
+from tautolog_files.errors import UnreadableError, size_text
 from tautolog_files.paths import Source, name_of
-from tautolog_files.text import MAX_FILE, read_text
+from tautolog_files.text import MAX_FILE, MAX_LINE, read_text
 
 MAX_DEPTH = 100
 """Levels of nesting. The code that handles a value recurses, so this is well below Python's limit."""
@@ -63,6 +64,36 @@ def read_json(source: Source, *, limit: int = MAX_FILE, **options: Any) -> Any:
 def read_toml(source: Source) -> dict[str, Any]:
     """Read a small TOML file."""
     return parse_toml(read_text(source), name_of(source))
+
+
+def json_objects(lines: Iterable[tuple[int, str]], name: str, limit: int = MAX_LINE) -> Iterator[tuple[int, str]]:
+    r"""Pass on the numbered lines of JSON Lines, but join an object that `jq` has indented over several lines.
+
+    >>> list(json_objects(enumerate(["{", '  "a": 1', "}", "{}"], 1), "a.jsonl"))
+    [(1, '{\n  "a": 1\n}'), (4, '{}')]
+    """
+    first, size = 0, 0
+    parts: list[str] = []
+    for number, line in lines:
+        if parts:
+            closes = line.startswith("}")
+            if closes or line[:1] in {"", " ", "\t"}:
+                parts.append(line)
+                size += len(line) + 1
+                if size > limit:
+                    raise UnreadableError(name, f"the object is longer than the limit of {size_text(limit)}", first)
+                if not closes:
+                    continue
+            yield first, "\n".join(parts)
+            parts = []
+            if closes:
+                continue
+        if line.rstrip() == "{":
+            first, size, parts = number, 0, [line]
+        else:
+            yield number, line
+    if parts:
+        yield first, "\n".join(parts)
 
 
 def _too_deep(value: object) -> bool:

@@ -17,6 +17,11 @@ class UnreadableError(ValueError):
         self.cause = cause
         self.line = line
 
+    @property
+    def os_error(self) -> OSError | None:
+        """The error of the system, if the file could not be opened or read. None if the content is at fault."""
+        return self.__cause__ if isinstance(self.__cause__, OSError) and self.__cause__.errno else None
+
     def __str__(self) -> str:
         """Return the place and the cause."""
         place = ", ".join(part for part in (self.name, f"line {self.line}" if self.line else "") if part)

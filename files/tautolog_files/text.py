@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import codecs
-from collections.abc import Generator
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
 
 from tautolog_files.decoding import utf8_pieces
@@ -12,6 +12,8 @@ from tautolog_files.paths import Source, name_of
 
 MAX_LINE = 64 << 20
 """Bytes in a line."""
+MAX_LONG_LINE = 256 << 20
+"""Bytes in a line that may hold a whole history, or a record of any size with its escapes."""
 MAX_FILE = 16 << 20
 """Bytes in a file that is read whole, after unpacking."""
 MAX_UNPACKED = 4 << 30
@@ -29,31 +31,36 @@ def blocks(
     >>> list(blocks(BytesIO("a\r\nb\rc".encode("utf-16"))))
     [(1, b'a\nb\n'), (3, b'c')]
     """
+    with closing(utf8_pieces(source, unpacked)) as pieces:
+        yield from blocks_of(pieces, name_of(source), limit=limit, keep_cr=keep_cr)
+
+
+def blocks_of(pieces: Iterable[bytes], name: str, *, limit: int, keep_cr: bool = False) -> Iterator[tuple[int, bytes]]:
+    """Like `blocks`, for a caller that has looked at the first of the `utf8_pieces` of the file `name`."""
     number, size = 1, 0
     begun: list[bytes] = []
     after_cr = False
-    with closing(utf8_pieces(source, unpacked)) as pieces:
-        for raw in pieces:
-            piece = raw
-            if not keep_cr:
-                if after_cr:
-                    piece = piece.removeprefix(b"\n")
-                after_cr = raw.endswith(b"\r")
-                if b"\r" in piece:
-                    piece = piece.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
-            end = piece.rfind(b"\n") + 1
-            if size + len(piece) > limit:
-                for index, line in enumerate(piece.split(b"\n")):
-                    if len(line) + (0 if index else size) > limit:
-                        cause = f"the line is longer than the limit of {size_text(limit)}"
-                        raise UnreadableError(name_of(source), cause, number + index)
-            if end:
-                block = b"".join([*begun, piece[:end]])
-                begun, size = [], 0
-                yield number, block
-                number += piece.count(b"\n")
-            begun.append(piece[end:])
-            size += len(piece) - end
+    for raw in pieces:
+        piece = raw
+        if not keep_cr:
+            if after_cr:
+                piece = piece.removeprefix(b"\n")
+            after_cr = raw.endswith(b"\r")
+            if b"\r" in piece:
+                piece = piece.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
+        end = piece.rfind(b"\n") + 1
+        if size + len(piece) > limit:
+            for index, line in enumerate(piece.split(b"\n")):
+                if len(line) + (0 if index else size) > limit:
+                    cause = f"the line is longer than the limit of {size_text(limit)}"
+                    raise UnreadableError(name, cause, number + index)
+        if end:
+            block = b"".join([*begun, piece[:end]])
+            begun, size = [], 0
+            yield number, block
+            number += piece.count(b"\n")
+        begun.append(piece[end:])
+        size += len(piece) - end
     if size:
         block = b"".join(begun)
         begun.clear()

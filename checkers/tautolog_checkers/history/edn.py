@@ -4,7 +4,8 @@ Keywords become `Keyword`, which is written as a keyword again. Maps, vectors, l
 and frozenset. Tagged values become `Tagged`.
 
 Jepsen writes one operation in each line. Such files are read line by line, with a regular expression made from the first
-operations. All other files go through the general parser. Both give the same events.
+operations. It takes only lines that it understands completely. All other lines, and all other layouts, go through the general
+parser. Both give the same events.
 """
 
 from __future__ import annotations
@@ -12,18 +13,18 @@ from __future__ import annotations
 import json
 import math
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import IO, Any
 
 from tautolog_checkers.gc_pause import gc_paused
 from tautolog_checkers.history.edn_values import Keyword, Symbol, Tagged, hashable
 from tautolog_checkers.history.events import TYPES, Event, History, distinct, make_event
-from tautolog_checkers.history.problems import DEPTH, LOOK, Problems, short, utf8
+from tautolog_checkers.history.problems import DEPTH, LOOK, PIECE, Problems, short, utf8
 from tautolog_checkers.history.values import is_steps
 
 TOKEN = re.compile(
-    r'"(?:[^"\\]|\\.)*"|#_|##-?\w+|#\{|[\[\](){}]|;[^\n]*|\\.[^\s,\[\](){}";]*|[^\s,\[\](){}";]+|"', re.DOTALL
+    r'"[^"\\]*+(?:\\.[^"\\]*+)*+"|#_|##-?\w+|#\{|[\[\](){}]|;[^\n]*|\\.[^\s,\[\](){}";]*|[^\s,\[\](){}";]+|"', re.DOTALL
 )
 CLOSES = {"]": "[", ")": "(", "}": "{"}
 NUMBER = re.compile(r"[+-]?\d+N?\Z")
@@ -96,10 +97,11 @@ def _unescape(match: re.Match[str]) -> str:
 class Parser:
     """A parser that caches the values of tokens."""
 
-    __slots__ = ("_atoms", "inner")
+    __slots__ = ("_at", "_atoms", "inner")
 
     def __init__(self) -> None:
         self._atoms: dict[str, Any] = {}
+        self._at = 0
         self.inner: list[int] = []
         """After `forms` has read a text with one collection: the positions of the elements."""
 
@@ -110,61 +112,67 @@ class Parser:
             EdnError: the text is malformed.
 
         """
-        matches = [(match[0], match.start()) for match in TOKEN.finditer(text)]
         values: list[Any] = []
         places: list[int] = []
-        self._build([token for token, _ in matches], values, [position for _, position in matches], places)
+        self._build(self._tokens(text), values, places)
         return list(zip(values, places, strict=True))
 
     def line(self, text: str) -> list[Any]:
         """Parse all values of one line."""
         values: list[Any] = []
-        self._build(TOKEN.findall(text), values, None, None)
+        self._build(TOKEN.findall(text) if len(text) < PIECE else self._tokens(text), values, None)
         return values
 
-    def _build(self, tokens: list[str], top: list[Any], positions: list[int] | None, places: list[int] | None) -> None:
+    def _tokens(self, text: str) -> Iterator[str]:
+        """Yield one token at a time, so that a malformed text is refused before it fills the memory."""
+        for match in TOKEN.finditer(text):
+            self._at = match.start()
+            yield match[0]
+        self._at = len(text.rstrip())
+
+    def _build(self, tokens: Iterable[str], top: list[Any], places: list[int] | None) -> None:
         atoms = self._atoms
         current = top
         stack: list[tuple[list[Any], str]] = []
         tags: list[tuple[list[Any], int, str]] = []
-        for number, token in enumerate(tokens):
-            if places is not None and positions is not None and not tags and token[0] != ";" and len(stack) < 2:
+        for token in tokens:
+            if places is not None and not tags and token[0] != ";" and len(stack) < 2:
                 which = places if current is top else self.inner
-                which[len(current) :] = [positions[number]]
+                which[len(current) :] = [self._at]
             value = atoms.get(token, _MISSING)
             if value is not _MISSING:
                 current.append(value)
             elif token in {"[", "(", "{", "#{"}:
                 stack.append((current, token))
-                if len(stack) > DEPTH:
-                    raise EdnError(f"a value nested at most {DEPTH} deep", positions[number] if positions else 0)
+                if len(stack) + len(tags) > DEPTH:
+                    raise EdnError(f"a value nested at most {DEPTH} deep", self._at)
                 current = []
                 continue
             elif token in CLOSES:
                 if not stack or stack[-1][1].lstrip("#") != CLOSES[token]:
-                    raise EdnError(f"no {token!r} here", positions[number] if positions else 0)
+                    raise EdnError(f"no {token!r} here", self._at)
                 done, (current, opened) = current, stack.pop()
-                current.append(_collection(opened, done, positions[number] if positions else 0))
+                current.append(_collection(opened, done, self._at))
             elif token[0] == ";":
                 continue
             elif token[0] == "#" and token not in SPECIAL:
                 tags.append((current, len(current), token[1:]))
+                if len(stack) + len(tags) > DEPTH:
+                    raise EdnError(f"a value nested at most {DEPTH} deep", self._at)
                 continue
             else:
                 try:
                     value = atom(token)
                 except ValueError as error:
-                    raise EdnError(str(error), positions[number] if positions else 0) from None
+                    raise EdnError(str(error), self._at) from None
                 atoms[token] = value
                 current.append(value)
             while tags and tags[-1][0] is current and len(current) == tags[-1][1] + 1:
                 _tag(current, tags.pop()[2])
         if stack:
-            raise EdnError(
-                f"an end of the {stack[0][1]!r} that was opened", positions[-1] + len(tokens[-1]) if positions else 0
-            )
+            raise EdnError(f"an end of the {stack[0][1]!r} that was opened", self._at)
         if tags:
-            raise EdnError("a value after the tag", positions[-1] if positions else 0)
+            raise EdnError("a value after the tag", self._at)
         if places is not None:
             del places[len(top) :]
 
@@ -197,37 +205,29 @@ def read_edn(data: bytes, problems: Problems) -> History:
     """Read a whole document."""
     text = utf8(data, problems)
     with gc_paused():
+        reported = problems.count, len(problems.first)
         events = _by_line(text, problems)
         if events is None:
+            problems.count, problems.first = reported[0], problems.first[: reported[1]]  # they will be found again
             events = _read_any_layout(text, problems)
-        elif not _is_closed(text):
-            _parse(text, Parser(), problems)
     return History(distinct(events, problems), problems, "edn")
 
 
-def _is_closed(text: str) -> bool:
-    """Return whether the brackets around the history match. The reader of lines ignores them."""
-    lines = [line.strip(BLANK) for line in (text[:4096] + "\n" + text[-4096:]).split("\n")]
-    lines = [line for line in lines if line and not line.startswith(";")]
-    opened, closed = (lines[0][0], lines[-1][-1]) if lines else ("", "")
-    return CLOSES.get(closed) == opened if opened in {"[", "("} else closed not in {"]", ")"}
-
-
-def _parse(text: str, parser: Parser, problems: Problems) -> list[tuple[Any, int]]:
-    """Parse a text into values with their positions. A malformed text is reported and gives no values."""
-    try:
-        return parser.forms(text)
-    except EdnError as error:
-        found = short(text[error.position :][:40]) if text[error.position :].strip() else "the end of the file"
-        problems.report(text.count("\n", 0, error.position) + 1, error.expected, found)
-        return []
-
-
 def _read_any_layout(text: str, problems: Problems) -> list[Event]:
-    """Read a history with any layout."""
+    """Read a history with any layout. Of a text that is not EDN, a lenient reader takes the lines that are."""
     events: list[Event] = []
     parser = Parser()
-    forms = _parse(text, parser, problems)
+    try:
+        forms = parser.forms(text)
+    except EdnError as error:
+        before = problems.count
+        if problems.lenient:
+            events = _by_line(text, problems, skip=True) or []
+        if problems.count == before:
+            rest = text[error.position : error.position + 40]
+            found = short(rest) if rest.strip() else "the end of the file"
+            problems.report(text.count("\n", 0, error.position) + 1, error.expected, found)
+        return events
     if len(forms) == 1 and isinstance(forms[0][0], list | tuple):
         forms = list(zip(forms[0][0], parser.inner, strict=False))
     line, last = 1, 0
@@ -244,12 +244,13 @@ def _read_any_layout(text: str, problems: Problems) -> list[Event]:
 # ------------------------------------------------------------------------------------------------------ line by line
 
 
-def _by_line(text: str, problems: Problems) -> list[Event] | None:
-    """Read a history with one operation in each line. Returns None if the text has another layout."""
+def _by_line(text: str, problems: Problems, *, skip: bool = False) -> list[Event] | None:
+    """Read a history whose lines hold whole operations. Returns None for another layout; `skip` reports such lines."""
     events: list[Event] = []
     parser = Parser()
     patterns: list[Pattern] = []
     values: dict[str, Any] = {}
+    opened, begun, closed = "", False, False
     for number, raw in enumerate(text.split("\n"), 1):
         if not number & LOOK and problems.look is not None:
             problems.look()
@@ -259,41 +260,58 @@ def _by_line(text: str, problems: Problems) -> list[Event] | None:
                 events.append(event)
                 break
         else:
-            line = _without_brackets(raw, first=not events)
-            if not line:
+            line = raw.strip(BLANK)
+            if not line or line[0] == ";":
                 continue
-            try:
-                found = parser.line(line)
-            except EdnError:
-                if problems.lenient and events and line[0] == "{" and line[-1] == "}":
-                    problems.report(number, "a map", line)
-                    continue
-                return None
-            for fields in found:
-                if not isinstance(fields, dict):
+            if not begun and line[0] in "[(":
+                opened, line = line[0], line[1:]
+            begun = True
+            found, closes = _maps(line, opened, parser)
+            if found is None or (closed and not skip):
+                if not skip:
                     return None
+                problems.report(number, "a whole map", line)
+                continue
+            for fields in found:
                 event = make_event(fields, len(events), number, problems)
                 if event is not None:
                     events.append(event)
-            if len(found) == 1 and len(patterns) < 6:
-                made = Pattern.of(found[0], line)
-                if made is not None:
-                    patterns.append(made)
-    return events
+            if closes:
+                closed, patterns = True, []
+            elif len(found) == 1 and len(patterns) < 6 and (made := Pattern.of(found[0], line, patterns)):
+                patterns.append(made)
+    return events if skip or closed or not opened else None
 
 
-def _without_brackets(raw: str, *, first: bool) -> str:
-    """Return the operation in a line, without the brackets, commas and comments around it."""
-    line = raw.strip(BLANK)
-    if line.startswith(";"):
-        return ""
-    if first and line[:1] in {"[", "("}:
-        line = line[1:].lstrip()
-    if line.startswith("#jepsen.history.Op"):
-        line = line[18:].lstrip()
-    while line[-1:] in {"]", ")"} and line[:-1].rstrip()[-1:] == "}":
-        line = line[:-1].rstrip()
-    return "" if line in {"]", ")"} else line
+def _maps(line: str, opened: str, parser: Parser) -> tuple[list[Any] | None, bool]:
+    """The maps of a line, or None if it has anything else, and whether it closes the bracket `opened` of the history."""
+    for before in dict.fromkeys(("", opened)):
+        try:
+            found = parser.line(before + line)
+        except EdnError:
+            continue
+        if before:
+            if len(found) != 1:
+                break
+            found = list(found[0])
+        if all(isinstance(fields, dict) for fields in found):
+            return found, bool(before)
+    return None, False
+
+
+_NUMBER = r"(?:-?[0-9]++|nil)"
+_RECORD = rf"\[{_NUMBER} {_NUMBER}\]"
+_POLLED = rf"{_NUMBER} \[(?:{_RECORD} ?+)*+\]"
+_STEP = rf"\[:(?:send {_NUMBER} (?:{_NUMBER}|{_RECORD})|poll(?: \{{(?:{_POLLED}(?:, | )?+)*+\}})?+)\]"
+_SHAPES = {
+    "type": r":(?P<type>invoke|ok|fail|info)",
+    "f": r":(?P<f>[\w-]+)",
+    "value": rf'(?P<value>\[(?:{_STEP} ?+)++\](?P<steps>)|[^"#;\\]*?)',
+    "process": r"(?P<process>[0-9]{1,18}|:[\w-]+)",
+    "time": r"(?P<time>[0-9]{1,18})",
+    "index": r"(?P<index>[0-9]{1,18})",
+}
+"""The fields that a pattern can have. The group `steps` matches if the value is only sends and polls of numbers."""
 
 
 class Pattern:
@@ -302,29 +320,22 @@ class Pattern:
     The value can be anything without strings, tags and comments. Short values are cached by their text.
     """
 
-    __slots__ = ("_match", "_places")
+    __slots__ = ("_match", "_places", "names")
 
     def __init__(self, names: list[str]) -> None:
-        parts = []
-        for name in names:
-            shape = {
-                "type": r":(invoke|ok|fail|info)",
-                "f": r":([\w-]+)",
-                "value": r'([^"#;]*?)',
-                "process": r"(:?[\w-]+)",
-            }
-            parts.append(rf":{name}\s+" + shape.get(name, r"(\d{1,18})"))
-        body = r"\s*,?\s*".join(parts)
-        self._places = tuple(
-            names.index(name) if name in names else -1 for name in ("type", "f", "value", "process", "time", "index")
-        )
-        self._match = re.compile(r"[\[( ]{0,2}(?:#jepsen\.history\.Op ?)?\{" + body + r"\}[\s,\])]*\Z").match
+        self.names = names
+        body = r"[ \t,]{1,8}".join(rf":{name}[ \t]{{1,8}}+{_SHAPES[name]}" for name in names)
+        expression = re.compile(r"[ \t,]*+(?:#jepsen\.history\.Op ?)?\{" + body + r"\}[\s,]*+\Z")
+        self._places = tuple(expression.groupindex.get(name, 0) - 1 for name in (*_SHAPES, "steps"))
+        self._match = expression.match
 
     @classmethod
-    def of(cls, fields: dict[Any, Any], line: str) -> Pattern | None:
-        """Make the pattern of an operation. Returns None if the operation has other fields than a pattern can have."""
+    def of(cls, fields: dict[Any, Any], line: str, known: list[Pattern]) -> Pattern | None:
+        """Make the pattern of an operation. Returns None if it is known, or if no pattern can read the operation."""
         names = [str(name) for name in fields]
-        if not {"type", "f", "process", "value"} <= set(names) <= {"type", "f", "process", "value", "time", "index"}:
+        if not {"type", "f", "process", "value"} <= set(names) <= _SHAPES.keys() or len(set(names)) < len(names):
+            return None
+        if any(pattern.names == names for pattern in known):
             return None
         pattern = cls(names)
         return pattern if pattern._match(line) else None
@@ -335,23 +346,18 @@ class Pattern:
         if match is None:
             return None
         groups = match.groups()
-        kind_at, f_at, value_at, process_at, time_at, index_at = self._places
+        kind_at, f_at, value_at, process_at, time_at, index_at, steps_at = self._places
         text = groups[value_at]
         value = values.get(text, _MISSING)
         if value is _MISSING:
             try:
-                value = _value(text, parser)
-            except (EdnError, ValueError):
+                (value,) = parser.line(text) if groups[steps_at] is None else [_steps_of(text, parser)]
+            except ValueError:  # not EDN, or not one value
                 return None
             if len(text) < 24:
                 values[text] = value
-        name: Any = groups[process_at]
-        if name.isdecimal():
-            name = int(name)
-        elif name[0] == ":":
-            name = Keyword(name[1:])
-        else:
-            return None
+        process = groups[process_at]
+        name = Keyword(process[1:]) if process[0] == ":" else int(process)
         index = number if index_at < 0 else int(groups[index_at])
         time = None if time_at < 0 else int(groups[time_at])
         return Event(index, name, TYPES[groups[kind_at]], groups[f_at], value, time, None, place)
@@ -360,41 +366,18 @@ class Pattern:
 _scan: Callable[[str, int], tuple[Any, int]] = json.JSONDecoder().scan_once  # type: ignore[attr-defined]  # the C scanner, without a call around it
 
 
-def _value(text: str, parser: Parser) -> Any:
-    """Parse the text of one value. Numbers, sends and polls go through the JSON parser, which is faster."""
-    if text.startswith("[[:"):
-        value = _steps_of(text)
-        if value is not None:
-            return value
-    found = parser.line(text)
-    if len(found) != 1:
-        raise EdnError("one value", 0)
-    return found[0]
-
-
-def _steps_of(text: str) -> list[Any] | None:
-    """Parse sends and polls as JSON, with maps written as lists. Returns None if the text contains anything else."""
+def _steps_of(text: str, parser: Parser) -> Any:
+    """Parse sends and polls of numbers with the JSON parser, which is faster. Their maps are read as lists."""
     flat = text.replace(":poll", '"poll"').replace(":send", '"send"').replace("nil", "null").replace(", ", " ")
-    if ":" in flat or "," in flat:
-        return None
-    maps = flat.count("{")
-    if maps:
-        flat = flat.replace("{", "[").replace("}", "]")
-    flat = flat.replace(" ", ",")
     try:
-        steps, end = _scan(flat, 0)
-    except (ValueError, StopIteration, RecursionError):
-        return None
-    if end != len(flat):
-        return None
+        steps, _ = _scan(flat.replace("{", "[").replace("}", "]").replace(" ", ","), 0)
+    except (ValueError, StopIteration):  # JSON is stricter about blanks and leading zeros
+        return parser.line(text)[0]
     for step in steps:
-        if step[0] == "poll" and len(step) == 2:
+        if len(step) == 2:
             listed = step[1]
-            if len(listed) % 2:
-                return None
             step[1] = dict(zip(listed[::2], listed[1::2], strict=True))
-            maps -= 1
-    return steps if maps == 0 else None
+    return steps
 
 
 # ---------------------------------------------------------------------------------------------------------- writing

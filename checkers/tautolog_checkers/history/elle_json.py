@@ -10,7 +10,7 @@ from tautolog_checkers.history.events import Event, History, distinct, make_even
 from tautolog_checkers.history.problems import DEPTH, LOOK, Problems, refuse_deep, utf8
 
 _DECODER = json.JSONDecoder()
-_BLANK = " \t\r\n"
+_BLANKS = re.compile(r"[ \t\r\n]*")
 _NEXT = re.compile(r"\n[\s,]*(?=\{)")
 """After a malformed element, reading continues at the next line that begins an object."""
 
@@ -20,12 +20,20 @@ def read_elle_json(data: bytes, problems: Problems) -> History:
     text = utf8(data, problems)
     events: list[Event] = []
     position = _skip(text, 0) + 1
+    if text[position - 1 : position] != "[":
+        problems.report(text.count("\n", 0, position) + 1, "an array", text[position - 1 : position + 39] or "nothing")
+        return History(events, problems, "elle-json")
     line, counted = 1, 0
     while True:
         position = _skip(text, position)
         line += text.count("\n", counted, position)
         counted = position
         if text[position : position + 1] == "]":
+            rest = _skip(text, position + 1)
+            if rest < len(text):
+                problems.report(
+                    line + text.count("\n", position, rest), "nothing after the array", text[rest : rest + 40]
+                )
             break
         try:
             fields, after = _DECODER.raw_decode(text, position)
@@ -50,9 +58,7 @@ def read_elle_json(data: bytes, problems: Problems) -> History:
 
 
 def _skip(text: str, position: int) -> int:
-    while text[position : position + 1] in _BLANK and position < len(text):
-        position += 1
-    return position
+    return _BLANKS.match(text, position).end()  # type: ignore[union-attr]  # it matches the empty text, too
 
 
 def _found(error: Exception, text: str) -> Any:

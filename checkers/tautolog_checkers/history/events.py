@@ -139,7 +139,7 @@ def make_event(fields: Any, number: int, line: int, problems: Problems) -> Event
         problems.report(line, 'a whole number of nanoseconds in "time"', time)
         return None
     extra = None
-    if len(fields) > 4 and any(name not in FIELDS for name in fields):
+    if len(fields) > 3 and any(name not in FIELDS for name in fields):
         extra = {name: value for name, value in fields.items() if name not in FIELDS}
     return Event(index, process, kind, f, fields.get("value"), time, extra, line)
 

@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-import gzip
 import re
-import shutil
-import zlib
 from collections.abc import Callable
-from io import BytesIO
 from pathlib import Path
 
 from tautolog_checkers.history.edn import read_edn, write_edn
 from tautolog_checkers.history.elle_json import read_elle_json
 from tautolog_checkers.history.events import History
 from tautolog_checkers.history.jsonl import read_lines, write_jsonl
-from tautolog_checkers.history.packed import MAGIC, read_packed, write_packed
+from tautolog_checkers.history.loading import MAGIC, load
+from tautolog_checkers.history.packed import read_packed, write_packed
 from tautolog_checkers.history.polylin import read_polylin
 from tautolog_checkers.history.porcupine import read_etcd, read_key_value
-from tautolog_checkers.history.problems import PIECE, HistoryError, Problems
+from tautolog_checkers.history.problems import Problems
+from tautolog_files import expand
 
 READERS: dict[str, Callable[[bytes, Problems], History]] = {
     "jsonl": read_lines,
@@ -33,6 +31,10 @@ READERS: dict[str, Callable[[bytes, Problems], History]] = {
 NAME = re.compile(r'"(?:[^"\\]|\\.)*"\s*:')
 """The beginning of a JSON object. A map of EDN can also begin with a string, but has no colon after it."""
 
+_PREAMBLE = re.compile(rb"(?:\xef\xbb\xbf)?(?:[\s,]++|;.*+|#(?![ \t]*@)(?=[\s#]).*+)*+")
+"""Blank lines and comments."""
+_POLYLIN = re.compile(r"#\s*@|\[\s*\d+\s*\]\s*(?:call|return)")
+
 WRITERS = {".jsonl": write_jsonl, ".edn": write_edn, ".packed": write_packed}
 """The suffixes of formats that can be written."""
 
@@ -41,24 +43,20 @@ def recognise(data: bytes) -> str:
     """Recognise the format of a document. The default is JSON Lines."""
     if data.startswith(MAGIC):
         return "packed"
-    head = data[:4096].decode(errors="replace").lstrip("\ufeff \t\r\n,")
-    for line in head.split("\n"):
-        text = line.strip()
-        if not text or (text.startswith((";", "# ")) and not text.startswith("# @")):
-            continue
-        if text.startswith("# @") or (text.startswith("[") and ("] call " in text or "] return" in text)):
-            return "polylin"
-        if text.startswith(("INFO", "WARN")):
-            return "porcupine-etcd"
-        if text.startswith("{:process") and ':key "' in text and ":time" not in text:
-            return "porcupine-kv"
-        return _nested(text, head)
-    return "jsonl"
+    start = _PREAMBLE.match(data).end()  # type: ignore[union-attr]  # it matches the empty text, too
+    head = data[start : start + 4096].decode(errors="replace")
+    line = head.partition("\n")[0]
+    if _POLYLIN.match(line):
+        return "polylin"
+    if line.startswith(("INFO", "WARN", "ERROR")):
+        return "porcupine-etcd"
+    if line.startswith("{:process") and ':key "' in line and ":time" not in line:
+        return "porcupine-kv"
+    return _nested(head)
 
 
-def _nested(text: str, head: str) -> str:
+def _nested(bare: str) -> str:
     """Distinguish JSON Lines, one JSON array and EDN."""
-    bare = head[head.index(text) :]
     inner = bare.lstrip("[( \t\r\n,")
     opened = inner[1:].lstrip(" \t\r\n,") if inner.startswith("{") else ""
     if bare.startswith("(") or inner.startswith(("#", ";")) or opened.startswith((":", ";", "#")):
@@ -82,17 +80,6 @@ def _room(data: bytes, name: str) -> int:
     return copies * len(data) + (data.count(b"\n") * LINE if copies > 1 else 0)
 
 
-def _unpacked(path: Path) -> bytes:
-    """Unpack a gzipped file piece by piece, so that limits are checked."""
-    unpacked = BytesIO()
-    try:
-        with gzip.open(path, "rb") as packed:
-            shutil.copyfileobj(packed, unpacked, PIECE)
-    except (gzip.BadGzipFile, EOFError, zlib.error) as error:
-        raise HistoryError(str(path), 0, "a whole gzipped file", str(error)) from error
-    return unpacked.getvalue()
-
-
 def read_history(
     path: str | Path,
     *,
@@ -104,7 +91,7 @@ def read_history(
     """Read a history in any format.
 
     Args:
-        path: the file. A file whose name ends in `.gz` is unpacked.
+        path: a file or a pipe. A compressed file is unpacked.
         format: one of `READERS`. Recognised by content if it is not given.
         lenient: skip malformed events and count them.
         look: called from time to time; may raise an exception to stop.
@@ -116,10 +103,9 @@ def read_history(
         KeyError: there is no such format.
 
     """
-    path = Path(path)
     if room is not None:
-        room(path.stat().st_size)
-    data = _unpacked(path) if path.suffix == ".gz" else path.read_bytes()
+        room(expand(path).stat().st_size)
+    data = load(path)
     name = format or recognise(data)
     if room is not None:
         room(_room(data, name))

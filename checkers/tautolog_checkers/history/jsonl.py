@@ -9,7 +9,6 @@ Empty lines are ignored. A line that is not JSON, not an object or not an event 
 
 from __future__ import annotations
 
-import gzip
 import json
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -18,35 +17,34 @@ from typing import IO, Any
 from tautolog_checkers.gc_pause import gc_paused
 from tautolog_checkers.history.edn_values import Tagged, hashable
 from tautolog_checkers.history.events import FIELDS, TYPES, Event, History, distinct, make_event
+from tautolog_checkers.history.loading import load
 from tautolog_checkers.history.problems import DEPTH, LOOK, MARK, Problems, lines, refuse_deep
 from tautolog_checkers.history.values import is_steps
+from tautolog_files import json_objects
 
 _scan: Callable[[str, int], tuple[Any, int]] = json.JSONDecoder().scan_once  # type: ignore[attr-defined]  # the C scanner, without a call around it
 _FIELD_COUNT = len(FIELDS)
 
 
 def read_jsonl(path: str | Path, *, lenient: bool = False) -> History:
-    """Read a file. A file whose name ends in `.gz` is unpacked.
+    """Read a file. A compressed file is unpacked.
 
     Raises:
         HistoryError: a line is malformed, and `lenient` is not set.
         OSError: the file cannot be read.
 
     """
-    path = Path(path)
-    problems = Problems(str(path), lenient=lenient)
-    with gzip.open(path, "rb") if path.suffix == ".gz" else path.open("rb") as file:
-        return read_lines(file.read(), problems)
+    return read_lines(load(path), Problems(str(path), lenient=lenient))
 
 
 def read_lines(data: bytes, problems: Problems) -> History:
     """Read a whole document."""
     events: list[Event] = []
     with gc_paused():
-        for line, raw in enumerate(lines(data.removeprefix(MARK.encode())), 1):
+        for line, raw in _objects(data.removeprefix(MARK.encode())):
             if not line & LOOK and problems.look is not None:
                 problems.look()
-            if len(raw) > 1 or raw.strip():
+            if raw and not raw.isspace():
                 fields = _parse(raw, line, problems)
                 if fields is not None:
                     event = _event(fields, len(events), line, problems)
@@ -55,15 +53,24 @@ def read_lines(data: bytes, problems: Problems) -> History:
     return History(distinct(events, problems), problems, "jsonl")
 
 
+def _objects(data: bytes) -> Iterable[tuple[int, bytes]]:
+    """The text of each event, with the number of its first line."""
+    numbered = enumerate(lines(data), 1)
+    if b"\n}" not in data:  # no object is indented over several lines
+        return numbered
+    texts = ((line, raw.decode(errors="surrogateescape")) for line, raw in numbered)
+    return ((line, text.encode(errors="surrogateescape")) for line, text in json_objects(texts, "", len(data)))
+
+
 def _parse(raw: bytes, line: int, problems: Problems) -> Any:
     """Parse one line. Returns None if it is malformed."""
     try:
         text = raw.decode()
         fields, end = _scan(text, 0)
         if end == len(text) or not text[end:].strip():
+            refuse_deep(fields, len(text))
             if '"#edn/' in text:
                 fields = _restored(fields)
-            refuse_deep(fields, len(text))
             if fields is not None:
                 return fields
             found = "null"
@@ -91,7 +98,7 @@ def _parse_slowly(text: str, line: int, problems: Problems) -> Any:
     try:
         return json.loads(text)
     except json.JSONDecodeError as error:
-        problems.report(line, "a JSON object", f"{error.msg.lower()} at column {error.colno}")
+        problems.report(line + error.lineno - 1, "a JSON object", f"{error.msg.lower()} at column {error.colno}")
     return None
 
 

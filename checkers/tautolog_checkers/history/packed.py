@@ -20,6 +20,7 @@ import struct
 import sys
 from array import array
 from collections.abc import Iterable, Iterator
+from io import SEEK_END, BytesIO
 from pathlib import Path
 from typing import Any, BinaryIO, TypeAlias
 
@@ -27,9 +28,9 @@ import attrs
 
 from tautolog_checkers.history.events import INFO, INVOKE, OK, Event, History, distinct, is_client
 from tautolog_checkers.history.jsonl import dump_event, read_lines
+from tautolog_checkers.history.loading import MAGIC
 from tautolog_checkers.history.problems import Problems
 
-MAGIC = b"TAUTOLOG1\n"
 BLOCK = 65536
 """Operations or events in one block."""
 
@@ -119,11 +120,13 @@ def blocks(file: BinaryIO) -> Iterator[tuple[str, bytes]]:
     """
     if file.read(len(MAGIC)) != MAGIC:
         raise ValueError("the header of a packed history")
+    start, end = file.tell(), file.seek(0, SEEK_END)
+    file.seek(start)
     while head := file.read(_HEAD.size):
         if len(head) < _HEAD.size:
             raise ValueError("a whole block")
         length, kind = _HEAD.unpack(head)
-        body = file.read(length)
+        body = file.read(min(length, end))  # `read` allocates what a damaged length asks for
         if len(body) < length:
             raise ValueError("a whole block")
         if kind not in b"ELT":
@@ -160,8 +163,6 @@ def _is_operation(event: Event) -> bool:
 
 def read_packed(data: bytes, problems: Problems) -> History:
     """Read a packed file as events."""
-    from io import BytesIO  # noqa: PLC0415  # only here
-
     lines: list[bytes] = []
     events: list[Event] = []
     times = array("q")

@@ -6,21 +6,25 @@ An etcd log has lines `INFO  jepsen.util - 3 :invoke :cas [1 2]`. They are read 
 * A read that failed with `:timed-out` did not happen.
 * All other operations with `:fail` or `:info` are unknown.
 
-A key-value log has lines `{:process 0, :type :invoke, :f :append, :key "0", :value "x 0 0 y"}`.
+A key-value log has lines `{:process 0, :type :invoke, :f :append, :key "0", :value "x 0 0 y"}`. It is EDN, so a file
+with any other line is read as EDN.
 """
 
 from __future__ import annotations
 
 import re
 
+from tautolog_checkers.history.edn import read_edn
 from tautolog_checkers.history.events import FAIL, INFO, INVOKE, OK, Event, History
 from tautolog_checkers.history.problems import LOOK, Problems, utf8
 
-ETCD = re.compile(r"INFO\s+jepsen\.util\s+-\s+(\d+)\s+:(invoke|ok|fail|info)\s+:(read|write|cas)\s+(.*\S)\s*\Z")
-CLIENT = re.compile(r"INFO\s+jepsen\.util\s+-\s+\d+\s")
+ETCD = re.compile(r"\s*INFO\s+jepsen\.util\s+-\s+(\d{1,18})\s+:(invoke|ok|fail|info)\s+:(read|write|cas)\s+(.*\S)\s*\Z")
+CLIENT = re.compile(r"jepsen\.util\s+-\s+\d+\b|(?<!\s)(?<!:nemesis)\s++:(?:invoke|ok|fail|info)\s")
+"""A sign of a client's event. Only a line without it may be skipped as other output of the test."""
 PAIR = re.compile(r"\[(nil|-?\d+)\s+(nil|-?\d+)\]\Z")
 KEY_VALUE = re.compile(
-    r'\{:process (\d+), :type :(invoke|ok|fail|info), :f :(get|put|append), :key "(.*?)", :value (nil|"(.*)")\}\s*\Z'
+    r"\{:process ([0-9]{1,18}), :type :(invoke|ok|fail|info), :f :(get|put|append), "
+    r':key "([^"\\]*)", :value (?:nil|"([^"\\]*)")\}\s*\Z'
 )
 
 
@@ -31,8 +35,8 @@ def read_etcd(data: bytes, problems: Problems) -> History:
         if not line & LOOK and problems.look is not None:
             problems.look()
         match = ETCD.match(text)
-        if match is None:
-            of_others = text.startswith(("INFO", "WARN", "ERROR", " ", "\t")) and not CLIENT.match(text)
+        if match is None or (":" in match[4] and CLIENT.search(match[4])):
+            of_others = text.startswith(("INFO", "WARN", "ERROR", " ", "\t")) and not CLIENT.search(text)
             if text.strip() and not of_others:
                 problems.report(line, "a line INFO jepsen.util - PROCESS :TYPE :F VALUE of read, write or cas", text)
             continue
@@ -72,17 +76,27 @@ def _number(text: str) -> int | None:
 
 def read_key_value(data: bytes, problems: Problems) -> History:
     """Read a key-value log."""
+    try:
+        events = _key_value_events(data.decode(), problems)
+    except UnicodeDecodeError:
+        events = None
+    if events is None:
+        return read_edn(data, problems)
+    history = History(events, problems, "porcupine-kv")
+    history.model = "kv"
+    return history
+
+
+def _key_value_events(document: str, problems: Problems) -> list[Event] | None:
+    """Return None unless each line has exactly Porcupine's layout."""
     events: list[Event] = []
-    for line, text in enumerate(utf8(data, problems).split("\n"), 1):
+    for line, text in enumerate(document.split("\n"), 1):
         if not line & LOOK and problems.look is not None:
             problems.look()
         match = KEY_VALUE.match(text)
         if match is None:
             if text.strip():
-                problems.report(line, 'a line {:process N, :type :T, :f :F, :key "K", :value V}', text)
+                return None
             continue
-        value = None if match[5] == "nil" else match[6]
-        events.append(Event(len(events), int(match[1]), match[2], match[3], value, None, {"key": match[4]}, line))
-    history = History(events, problems, "porcupine-kv")
-    history.model = "kv"
-    return history
+        events.append(Event(len(events), int(match[1]), match[2], match[3], match[5], None, {"key": match[4]}, line))
+    return events

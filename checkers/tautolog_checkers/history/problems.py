@@ -15,6 +15,9 @@ DEPTH = 400
 MARK = "\ufeff"
 """The byte order mark that some editors write at the beginning of a file."""
 
+FOUND = 200
+"""How many characters of the input a message repeats."""
+
 KEPT = 20
 """How many errors a lenient reader keeps as text. The others are only counted."""
 
@@ -29,7 +32,7 @@ class HistoryError(ValueError):
     Args:
         file: the name of the file, or "history".
         line: the line, counted from 1, or 0 if there is none.
-        expected: what was expected.
+        expected: what was expected. Empty if `found` says it all.
         found: what was found, shortened.
 
     """
@@ -40,7 +43,8 @@ class HistoryError(ValueError):
         self.expected = expected
         self.found = found
         where = f"{file}:{line}" if line else file
-        super().__init__(f"{where}: expected {expected}" + (f", found {found}" if found else ""))
+        what = f"expected {expected}" + (f", found {found}" if found else "") if expected else found
+        super().__init__(f"{where}: {what}")
 
     def __reduce__(self) -> tuple[type[HistoryError], tuple[str, int, str, str]]:
         """Lets the exception pass from a worker process to its parent."""
@@ -77,7 +81,8 @@ class Problems:
 
     def report(self, line: int, expected: str, found: object = "") -> None:
         """Raise `HistoryError`, or count the error if the reader is lenient."""
-        error = HistoryError(self.file, line, expected, found if isinstance(found, str) else short(found))
+        text = found if isinstance(found, str) and len(found) <= FOUND and "\n" not in found else short(found)
+        error = HistoryError(self.file, line, expected, text)
         if not self.lenient:
             raise error
         self.count += 1
@@ -110,7 +115,7 @@ def utf8(data: bytes, problems: Problems) -> str:
 
 def refuse_deep(value: Any, size: int) -> None:
     """Raise `RecursionError` if a value is nested deeper than `DEPTH`. It was read from `size` characters."""
-    if size < 2 * DEPTH:
+    if size < 2 * DEPTH or not isinstance(value, dict | list):
         return
     level, depth = [value], 0
     while level and depth <= DEPTH:

@@ -19,6 +19,7 @@ from tautolog.client import backup as backups
 from tautolog.client import backup_file
 from tautolog.client.backup_file import Header
 from tautolog.client.cluster import Cluster
+from tautolog_files import expand
 
 
 @click.command()
@@ -32,7 +33,7 @@ def backup(topic: str, file: str, *, cluster: Cluster) -> None:
     """
     cluster.ignore("auto.offset.reset", "group.id", "isolation.level")
     if file != "-":
-        with backups.new_file(file) as out:
+        with backups.new_file(str(expand(file))) as out:
             count = backups.save(cluster, topic, out)
     elif sys.stdout.isatty():
         raise Usage("a backup is not text: name a file, or redirect standard output")
@@ -43,7 +44,7 @@ def backup(topic: str, file: str, *, cluster: Cluster) -> None:
 
 
 @click.command()
-@click.argument("file", type=click.File("rb"))
+@click.argument("path", metavar="FILE", type=click.Path(allow_dash=True))
 @click.option("--topic", metavar="NAME", help="Name of the new topic.  [default: as in the backup]")
 @click.option(
     "--replication-factor", type=click.IntRange(1), help="Replicas of each partition.  [default: as in the backup]"
@@ -53,7 +54,7 @@ def backup(topic: str, file: str, *, cluster: Cluster) -> None:
 @click.option("--check", is_flag=True, help="Only check that the file is complete. This needs no cluster.")
 @cluster_options
 def restore(
-    file: IO[bytes],
+    path: str,
     *,
     cluster: Cluster,
     topic: str | None,
@@ -66,14 +67,14 @@ def restore(
 
     Each record keeps its partition and its order. The offsets begin at 0.
     """
-    name, changes = getattr(file, "name", "<stdin>"), pairs(configs, "--config")
+    name, changes = "<stdin>" if path == "-" else path, pairs(configs, "--config")
     if check and (topic or replication_factor or configs or dropped):
         raise Usage("--check creates no topic: leave out the options for the new topic")
-    if not file.seekable():  # the file is read twice
-        copy = click.get_current_context().with_resource(tempfile.TemporaryFile())  # noqa: SIM115  # click closes it
-        shutil.copyfileobj(file, copy)
-        file = copy
-    content = backup_file.verify(file, name)
+    file = _open(path)
+    try:
+        content = backup_file.verify(file, name)
+    except MemoryError:
+        raise Usage(f"{name}: a record needs more memory than this process may use") from None
     saved, records = content.header, printing.count(content.records, "record")
     if check:
         printing.line(
@@ -93,3 +94,17 @@ def restore(
     if expires:
         advice = "to keep them, restore with --config retention.ms=-1"
         printing.problem(f"the cluster will delete the records that are older than retention.ms; {advice}")
+
+
+def _open(path: str) -> IO[bytes]:
+    """Open a backup until the command ends. A pipe is copied, because the backup is read twice."""
+    context = click.get_current_context()
+    try:
+        file: IO[bytes] = context.with_resource(click.open_file(expand(path) if path.startswith("~") else path, "rb"))
+    except OSError as error:
+        raise Usage(f"{path}: {error.strerror}") from None
+    if file.seekable():
+        return file
+    copy = context.with_resource(tempfile.TemporaryFile())  # noqa: SIM115  # click closes it
+    shutil.copyfileobj(file, copy)
+    return copy

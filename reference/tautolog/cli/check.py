@@ -12,6 +12,7 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage, abandon_output
+from tautolog_files import expand
 
 if TYPE_CHECKING:
     from concurrent.futures import ProcessPoolExecutor
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
     from tautolog_checkers.files import Checked, Options
     from tautolog_checkers.verdict import Verdict
 
-SUFFIXES = (".jsonl", ".json", ".edn", ".log", ".txt", ".packed", ".gz")
+SUFFIXES = (".jsonl", ".ndjson", ".json", ".edn", ".log", ".txt", ".packed", ".gz", ".bz2", ".xz")
 """The suffixes of the files that are checked in a folder."""
 
 
@@ -115,9 +116,9 @@ def _all_of(refused: list[Usage]) -> Usage:
 
 def _files(paths: tuple[Path, ...]) -> Iterator[Path]:
     """The files to check, also those in folders, in a fixed order."""
-    for path in paths:
+    for path in map(expand, paths):
         if path.is_dir():
-            found = sorted(child for child in path.rglob("*") if child.is_file() and child.suffix in SUFFIXES)
+            found = sorted(child for child in path.rglob("*") if child.is_file() and child.suffix.lower() in SUFFIXES)
             if not found:
                 raise Usage(f"{path}: this folder has no file with one of the suffixes {', '.join(SUFFIXES)}")
             yield from found
@@ -139,7 +140,7 @@ def check_one(file: Path, options: Options, page: Path | None) -> Checked:
         from tautolog_checkers.report.page import write_page
 
         try:
-            write_page(page, history, checked.verdict, file.name)
+            write_page(expand(page), history, checked.verdict, file.name)
         except OSError as error:
             raise _usage(error, page) from error
     return checked

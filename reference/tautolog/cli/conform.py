@@ -28,10 +28,12 @@ def conform(trace: Path, *, model: str | None, without: tuple[str, ...]) -> int:
 
     try:
         recording = read_trace(trace)
-    except (TraceError, UnicodeDecodeError) as error:
+    except TraceError as error:
         raise Usage(f"{trace}: {error}") from error
     except OSError as error:
         raise Usage(f"{trace}: {os.strerror(error.errno or 0)}") from error
+    except MemoryError:
+        raise Usage(f"{trace}: its events need more memory than this process may use") from None
     text = load_model(model or recording.model, without)
     absent = absent_actions(load_model(text.name, None), text)
     try:

@@ -9,6 +9,7 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
+from tautolog_files import expand
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
@@ -21,7 +22,8 @@ def convert(source: Path, target: Path, *, format_: str | None, lenient: bool) -
     from tautolog_checkers.history.formats import READERS, WRITERS, read_history
     from tautolog_checkers.history.problems import HistoryError
 
-    if target.suffix not in WRITERS:
+    write = WRITERS.get(target.suffix.lower())
+    if write is None:
         raise Usage(f"{target}: choose one of the suffixes {', '.join(WRITERS)}")
     if format_ is not None and format_ not in READERS:
         raise Usage(f"there is no format {format_!r}; choose from {', '.join(READERS)}")
@@ -31,8 +33,10 @@ def convert(source: Path, target: Path, *, format_: str | None, lenient: bool) -
         raise Usage(str(error)) from error
     except OSError as error:
         raise Usage(f"{error.filename or source}: {os.strerror(error.errno or 0)}") from error
+    except MemoryError:
+        raise Usage(f"{source}: its events need more memory than this process may use") from None
     try:
-        count = WRITERS[target.suffix](history.events, target)
+        count = write(history.events, expand(target))
     except OSError as error:
         raise Usage(f"{error.filename or target}: {os.strerror(error.errno or 0)}") from error
     except RecursionError:

@@ -2,14 +2,14 @@
 
 The first line describes the topic. Each following line is a record, as `consume --json` prints it. The last line has the number of
 records, and it is written only if the backup is complete. With this line and the checksum of gzip, `verify` notices a file that
-is cut or damaged. The functions keep one record in memory at a time.
+is cut or damaged. A file that was unpacked, or that `jq` has formatted, is read too. The functions keep one record in memory at a time.
 """
 
 from __future__ import annotations
 
 import gzip
 import json
-import zlib
+import re
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import IO, Any, Final, NamedTuple
@@ -18,11 +18,12 @@ import attrs
 from attrs.validators import deep_mapping, ge, instance_of
 
 from tautolog.client import records
-from tautolog.client.errors import InvalidInput
+from tautolog.client.errors import Failed, InvalidInput
+from tautolog_files import MAX_LONG_LINE, UnreadableError, json_objects, lines, parse_json
 
 FORMAT: Final = "tautolog-backup"
 VERSION: Final = 1
-_END: Final = b'{"records": '
+_END: Final = re.compile(r'\s*\{\s*"records"\s*:\s*([0-9]{1,20})\s*\}\s*')
 _COMPRESSION: Final = 3
 
 
@@ -53,21 +54,27 @@ def write(file: IO[bytes], header: Header, consumed: Iterable[Any]) -> int:
     with gzip.GzipFile("", "wb", _COMPRESSION, file) as out:
         out.write(json.dumps({FORMAT: VERSION, **attrs.asdict(header)}).encode() + b"\n")
         for record in consumed:
-            out.write(records.to_json(record))
+            line = records.to_json(record)
+            if len(line) > MAX_LONG_LINE:
+                place = f"offset {record.offset} of partition {record.partition}"
+                raise Failed(
+                    f"the record at {place} needs more than the {MAX_LONG_LINE >> 20} MiB of a line of a backup"
+                )
+            out.write(line)
             count += 1
-        out.write(_END + b"%d}\n" % count)
+        out.write(b'{"records": %d}\n' % count)
     return count
 
 
 def verify(file: IO[bytes], name: str) -> Content:
     """Read the whole file. Raises `InvalidInput` if it is not a complete backup."""
-    header = _header(next(_lines(file, name), b""), name)
+    header = _header(next(_lines(file, name), (0, ""))[1], name)
     count, largest, keys = 0, 0, True
     times: list[int] = []
-    for record in read(file, name):
+    for number, record in _records(file, name):
         count += 1
         if record.partition not in range(header.partitions):
-            raise InvalidInput(f"{name} is damaged: line {count + 1} has no partition of the topic")
+            raise InvalidInput(f"{name} is damaged: line {number} has no partition of the topic")
         largest = max(largest, record.size)
         keys = keys and record.key is not None
         if record.timestamp is not None and record.timestamp >= 0:
@@ -77,30 +84,35 @@ def verify(file: IO[bytes], name: str) -> Content:
 
 def read(file: IO[bytes], name: str) -> Iterator[records.Outgoing]:
     """Yield the records. Damage may raise `InvalidInput` only after the last one, so call `verify` first."""
-    lines = islice(_lines(file, name), 1, None)
-    for count, line in enumerate(lines):
-        if line.startswith(_END):
-            if line != _END + b"%d}\n" % count or next(lines, None) is not None:
+    return (record for _, record in _records(file, name))
+
+
+def _records(file: IO[bytes], name: str) -> Iterator[tuple[int, records.Outgoing]]:
+    rest = islice(_lines(file, name), 1, None)
+    for count, (number, line) in enumerate(rest):
+        if end := _END.fullmatch(line):
+            if int(end[1]) != count or next(rest, None) is not None:
                 raise InvalidInput(f"{name} is damaged: its end does not match its {count} records")
             return
-        yield records.from_json(line, f"{name} is damaged: line {count + 2}")
+        yield number, records.from_json(line.encode(), f"{name} is damaged: line {number}")
     raise InvalidInput(f"{name} is incomplete: its end is missing")
 
 
-def _lines(file: IO[bytes], name: str) -> Iterator[bytes]:
+def _lines(file: IO[bytes], name: str) -> Iterator[tuple[int, str]]:
     file.seek(0)
     try:
-        with gzip.GzipFile(fileobj=file, mode="rb") as lines:
-            yield from lines
-    except EOFError:
-        raise InvalidInput(f"{name} is incomplete: its end is missing") from None
-    except (OSError, zlib.error) as error:
-        raise InvalidInput(f"{name} is damaged or is not a backup: {error}") from None
+        yield from json_objects(lines(file, limit=MAX_LONG_LINE, unpacked=None), name, MAX_LONG_LINE)
+    except UnreadableError as error:
+        if isinstance(error.__cause__, EOFError):
+            raise InvalidInput(f"{name} is incomplete: its end is missing") from None
+        raise InvalidInput(
+            f"{name} is damaged or is not a backup: {UnreadableError('', error.cause, error.line)}"
+        ) from None
 
 
-def _header(line: bytes, name: str) -> Header:
+def _header(line: str, name: str) -> Header:
     try:
-        fields = dict(json.loads(line))
+        fields = dict(parse_json(line))
         if fields.pop(FORMAT) > VERSION:
             raise InvalidInput(f"{name} was written by a newer Tautolog: install that version to read it")
         return Header(**fields)

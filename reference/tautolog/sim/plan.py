@@ -17,6 +17,7 @@ from typing import Any, Final
 import attrs
 
 from tautolog.sim.faults import FAULTS, Fault
+from tautolog_files import UnreadableError, read_json
 
 VERSION: Final = 1
 _DIGEST: Final = re.compile(r"[0-9a-f]*", re.ASCII)
@@ -88,12 +89,11 @@ class Plan:
 def read(path: Path) -> Plan:
     """Load a plan from a file. Raises `PlanError` if it is not one."""
     try:
-        return from_json(json.loads(path.read_text(encoding="utf-8")))
-    except OSError as error:
-        raise PlanError(f"plan {path}: cannot be read: {error.strerror}") from error
-    except ValueError as error:  # also JSON that ends too early, and bytes that are not UTF-8
-        reason = str(error) if isinstance(error, PlanError) else f"is not a JSON file: {error}"
-        raise PlanError(f"plan {path}: {reason}") from error
+        return from_json(read_json(path))
+    except UnreadableError as error:
+        raise PlanError(f"plan {error}") from error
+    except PlanError as error:
+        raise PlanError(f"plan {path}: {error}") from error
 
 
 def from_json(data: Any) -> Plan:

@@ -20,11 +20,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
+from contextlib import closing
 from pathlib import Path
 from typing import Any, TypeVar
 
 import attrs
 
+import tautolog_files
 from tautolog_modelcheck.traces import Event, Trace
 
 Rows = frozenset[tuple[int, ...]]
@@ -83,8 +85,18 @@ class Recording:
 
 
 def read_trace(path: Path) -> Recording:
-    """Read a trace file."""
-    return parse_trace(path.read_text(encoding="utf-8").split("\n"))
+    """Read a trace file or a pipe.
+
+    Raises:
+        TraceError: the content is not a trace.
+        OSError: the file cannot be read.
+
+    """
+    try:
+        with closing(tautolog_files.lines(path)) as lines:
+            return _recording(tautolog_files.json_objects(lines, str(path)))
+    except tautolog_files.UnreadableError as error:
+        raise error.os_error or TraceError(f"line {error.line}: {error.cause}" if error.line else error.cause) from None
 
 
 def parse_trace(lines: Iterable[str]) -> Recording:
@@ -94,11 +106,13 @@ def parse_trace(lines: Iterable[str]) -> Recording:
         TraceError: a line does not have the right format.
 
     """
+    return _recording((number, line) for number, line in enumerate(lines, 1) if line.strip())
+
+
+def _recording(lines: Iterable[tuple[int, str]]) -> Recording:
     found: Recording | None = None
     events: list[Logged] = []
-    for number, line in enumerate(lines, 1):
-        if not line.strip():
-            continue
+    for number, line in lines:
         try:
             document = _object(line)
             if found is None:
@@ -117,11 +131,9 @@ HEADER = 'the first line must be {"model": …, "bounds": {"Replica": 3, …}}'
 
 def _object(line: str) -> dict[str, Any]:
     try:
-        document = json.loads(line)
-    except json.JSONDecodeError as error:
-        raise TraceError(f"{error.msg} at column {error.colno}") from error
-    except (RecursionError, ValueError) as error:
-        raise TraceError("the line is nested too deeply, or a number is too long") from error
+        document = tautolog_files.parse_json(line)
+    except tautolog_files.UnreadableError as error:
+        raise TraceError(error.cause) from error
     return _typed(document, dict, "a line", "an object")
 
 
@@ -165,7 +177,7 @@ def _logged(number: int, document: dict[str, Any]) -> Logged:
 
 def _typed(value: Any, kind: type[T], what: str, wanted: str) -> T:
     if type(value) is not kind:  # in Python, True is an int
-        raise TraceError(f"{what} is {json.dumps(value)}, expected {wanted}")
+        raise TraceError(f"{what} is {json.dumps(value):.200}, expected {wanted}")
     return value
 
 

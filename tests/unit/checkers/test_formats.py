@@ -289,12 +289,6 @@ def test_surrogate_pair_is_one_character(tmp_path):
     assert event.value == "\U0001f600"
 
 
-@pytest.mark.parametrize("data", [b"no gzip", gzip.compress(b'{"process":0}' * 99, mtime=0)[:-9]])
-def test_invalid_gzip_file_is_refused(tmp_path, data):
-    with pytest.raises(HistoryError, match=r"h.gz: expected a whole gzipped file, found "):
-        read(data, tmp_path, "h.gz")
-
-
 def test_failed_cas_in_an_etcd_log_counts_as_observed(tmp_path):
     text = "INFO  jepsen.util - 0\t:invoke\t:cas\t[1 2]\nINFO  jepsen.util - 0\t:fail\t:cas\t[1 2]\n"
     text += "INFO  jepsen.util - 1\t:invoke\t:read\tnil\nINFO  jepsen.util - 1\t:fail\t:read\t:timed-out\n"
@@ -379,7 +373,7 @@ def test_invalid_json_array_error_names_the_line(tmp_path):
             "a number",
         ),
         (b"INFO  jepsen.util - 0\t:ok\t:read\t\xff\n", 1, "UTF-8"),
-        ('{:process 0, :type :invoke, :f :get, :key "7", :value nil}\nso\n', 2, "a line {:process N"),
+        ('{:process 0, :type :invoke, :f :get, :key "7", :value nil}\nso\n', 2, "an object with process, type and f"),
         ("# @object atomic-queue\n[1] call add(5)\n[1] returns\n", 3, r"[N] call F(V)"),
         ("# @object atomic-queue\n[1] call frob(5)\n", 2, "one of add, enq"),
         (b"# @object atomic-queue\n[1] call add(\xff)\n", 2, "UTF-8"),
@@ -410,14 +404,15 @@ def test_damaged_packed_file_is_refused_or_read(tmp_path, place):
 
 
 @pytest.mark.parametrize(
-    "spoil", [lambda _: b"hello", lambda packed: packed[:-9], lambda packed: packed[:12] + b"?" * 99]
+    ("spoil", "cause"),
+    [(lambda packed: packed[:-9], "cut off"), (lambda packed: packed[:12] + b"?" * 99, "(damaged|cut off)")],
 )
-def test_damaged_gzip_history_is_refused(tmp_path, spoil):
+def test_damaged_gzip_history_is_refused(tmp_path, spoil, cause):
     lines = "".join(f'{{"process":{n},"type":"invoke","f":"write","value":{n}}}\n' for n in range(99))
     (tmp_path / "h.jsonl.gz").write_bytes(gzip.compress(lines.encode()))
     assert len(read_history(tmp_path / "h.jsonl.gz")) == 99
     (tmp_path / "h.jsonl.gz").write_bytes(spoil(gzip.compress(lines.encode())))
-    with pytest.raises(HistoryError, match=r"h.jsonl.gz: expected a whole gzipped file, found \w"):
+    with pytest.raises(HistoryError, match=rf"h.jsonl.gz: the gzip file is {cause}"):
         read_history(tmp_path / "h.jsonl.gz", lenient=True)
 
 

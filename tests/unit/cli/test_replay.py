@@ -127,7 +127,7 @@ def test_wrong_plan_is_refused_in_one_sentence(change, problem, violated, run):
 def test_cut_file_is_refused(violated, run):
     refused = run(violated.text()[:200]).exception
     assert isinstance(refused, Usage)
-    assert "is not a JSON file" in refused.message
+    assert "not valid JSON" in refused.message
 
 
 def test_name_of_a_protection_runs_its_known_bug():

@@ -147,7 +147,7 @@ def test_a_changed_state_is_rejected_at_its_line(seed):
         ([], "line 1: the first line must be"),
         (["{"], "line 1: "),
         (["[]"], "a line is [], expected an object"),
-        (["[" * 100_000], "line 1: the line is nested too deeply"),
+        (["[" * 100_000], "line 1: it is nested deeper than the limit of 100 levels"),
         (['{"model": "token", "bounds": {"Node": "two"}}'], 'line 1: bound Node is "two", expected a number'),
         (['{"model": "token", "bounds": 2}'], "line 1: bounds is 2"),
         (['{"model": "token", "bounds": {}, "bound": {}}'], "line 1: the first line must be"),
