@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 import traceback
 from collections.abc import Iterable, Mapping
@@ -12,8 +11,9 @@ from typing import Any
 import attrs
 
 from tautolog_checkers.history.events import Event, History, as_history
+from tautolog_checkers.history.formats import read_history
 from tautolog_checkers.history.operations import pair
-from tautolog_checkers.history.problems import HistoryError
+from tautolog_checkers.history.problems import HistoryError, short
 from tautolog_checkers.kafka.checker import check_kafka
 from tautolog_checkers.kafka.rules import Rules
 from tautolog_checkers.linearizability.checker import check_linearizability
@@ -22,6 +22,7 @@ from tautolog_checkers.linearizability.models import ModelError, adapt, is_ours,
 from tautolog_checkers.linearizability.models.base import Model, ShapeError
 from tautolog_checkers.linearizability.recognise import recognise_model
 from tautolog_checkers.verdict import Outcome, Verdict
+from tautolog_files import parse_json
 
 
 class CheckError(ValueError):
@@ -29,7 +30,7 @@ class CheckError(ValueError):
 
 
 def check_history(
-    events: History | Iterable[Event | Mapping[str, Any]],
+    events: History | Iterable[Event | Mapping[str, Any]] | str | Path,
     rules: Rules | str | None = None,
     *,
     model: str | Model | type | None = None,
@@ -41,7 +42,7 @@ def check_history(
     """Check a history.
 
     Args:
-        events: a `History` from a reader, events, or dictionaries with the fields of a JSON line.
+        events: a `History` from a reader, events, dictionaries with the fields of a JSON line, or the path of a file.
         rules: for sends and polls, which anomalies are forbidden. By default the rules that the history names, else
             Jepsen's.
         model: the name of a model, `MODULE:CLASS`, or an object with a `step`. Recognised by content if it is not
@@ -61,7 +62,7 @@ def check_history(
 
     """
     began = time.perf_counter()
-    history = as_history(events)
+    history = read_history(events) if isinstance(events, str | Path) else as_history(events)
     if model is None:
         model = recognise_model(history)
         if model is None:
@@ -74,13 +75,13 @@ def check_history(
         return check_kafka(history, rules, ww_edges=ww_edges, budget=budget)
     try:
         chosen = load_model(model) if isinstance(model, str) else adapt(model() if isinstance(model, type) else model)
-        first = None if initial is None else chosen.state(json.loads(initial))
+        first = None if initial is None else chosen.state(parse_json(initial))
     except ModelError as error:
         raise CheckError(str(error)) from error
     except ShapeError as error:
         raise CheckError(f"--initial: expected {error.expected} for {model}") from error
     except ValueError as error:
-        raise CheckError(f"--initial: expected JSON, found {initial!r}") from error
+        raise CheckError(f"--initial: expected JSON, found {short(initial)}") from error
     if rules is not None:
         raise CheckError(f"--rules is for sends and polls; this is a history of {chosen.name}")
     if ww_edges:

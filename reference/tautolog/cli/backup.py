@@ -12,19 +12,18 @@ from typing import IO
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options, pairs
 from tautolog.client import backup as backups
 from tautolog.client import backup_file
 from tautolog.client.backup_file import Header
 from tautolog.client.cluster import Cluster
-from tautolog_files import expand
 
 
 @click.command()
 @click.argument("topic")
-@click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
+@click.argument("file", type=option_types.Path(dir_okay=False, allow_dash=True))
 @cluster_options
 def backup(topic: str, file: str, *, cluster: Cluster) -> None:
     """Save the records and the configs of TOPIC in a new FILE. `-` is standard output.
@@ -33,7 +32,7 @@ def backup(topic: str, file: str, *, cluster: Cluster) -> None:
     """
     cluster.ignore("auto.offset.reset", "group.id", "isolation.level")
     if file != "-":
-        with backups.new_file(str(expand(file))) as out:
+        with backups.new_file(file) as out:
             count = backups.save(cluster, topic, out)
     elif sys.stdout.isatty():
         raise Usage("a backup is not text: name a file, or redirect standard output")
@@ -44,7 +43,7 @@ def backup(topic: str, file: str, *, cluster: Cluster) -> None:
 
 
 @click.command()
-@click.argument("path", metavar="FILE", type=click.Path(allow_dash=True))
+@click.argument("file", type=option_types.File("rb"))
 @click.option("--topic", metavar="NAME", help="Name of the new topic.  [default: as in the backup]")
 @click.option(
     "--replication-factor", type=click.IntRange(1), help="Replicas of each partition.  [default: as in the backup]"
@@ -54,7 +53,7 @@ def backup(topic: str, file: str, *, cluster: Cluster) -> None:
 @click.option("--check", is_flag=True, help="Only check that the file is complete. This needs no cluster.")
 @cluster_options
 def restore(
-    path: str,
+    file: IO[bytes],
     *,
     cluster: Cluster,
     topic: str | None,
@@ -67,10 +66,13 @@ def restore(
 
     Each record keeps its partition and its order. The offsets begin at 0.
     """
-    name, changes = "<stdin>" if path == "-" else path, pairs(configs, "--config")
+    name, changes = getattr(file, "name", "<stdin>"), pairs(configs, "--config")
     if check and (topic or replication_factor or configs or dropped):
         raise Usage("--check creates no topic: leave out the options for the new topic")
-    file = _open(path)
+    if not file.seekable():  # the file is read twice
+        copy = click.get_current_context().with_resource(tempfile.TemporaryFile())  # noqa: SIM115  # click closes it
+        shutil.copyfileobj(file, copy)
+        file = copy
     try:
         content = backup_file.verify(file, name)
     except MemoryError:
@@ -94,17 +96,3 @@ def restore(
     if expires:
         advice = "to keep them, restore with --config retention.ms=-1"
         printing.problem(f"the cluster will delete the records that are older than retention.ms; {advice}")
-
-
-def _open(path: str) -> IO[bytes]:
-    """Open a backup until the command ends. A pipe is copied, because the backup is read twice."""
-    context = click.get_current_context()
-    try:
-        file: IO[bytes] = context.with_resource(click.open_file(expand(path) if path.startswith("~") else path, "rb"))
-    except OSError as error:
-        raise Usage(f"{path}: {error.strerror}") from None
-    if file.seekable():
-        return file
-    copy = context.with_resource(tempfile.TemporaryFile())  # noqa: SIM115  # click closes it
-    shutil.copyfileobj(file, copy)
-    return copy

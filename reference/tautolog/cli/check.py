@@ -10,9 +10,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage, abandon_output
-from tautolog_files import expand
 
 if TYPE_CHECKING:
     from concurrent.futures import ProcessPoolExecutor
@@ -25,7 +24,7 @@ SUFFIXES = (".jsonl", ".ndjson", ".json", ".edn", ".log", ".txt", ".packed", ".g
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
-@click.argument("paths", nargs=-1, required=True, metavar="FILE|FOLDER…", type=click.Path(path_type=Path))
+@click.argument("paths", nargs=-1, required=True, metavar="FILE|FOLDER…", type=option_types.Path(path_type=Path))
 @click.option(
     "--model",
     metavar="NAME",
@@ -39,14 +38,14 @@ SUFFIXES = (".jsonl", ".ndjson", ".json", ".edn", ".log", ".txt", ".packed", ".g
 @click.option("--initial", metavar="JSON", help="The first state of the object.")
 @click.option(
     "--limit-seconds",
-    type=click.FloatRange(min=0, min_open=True),
+    type=option_types.Amount("seconds", min=0, min_open=True),
     help="Time for one file. At the limit the verdict is unknown.",
 )
-@click.option("--limit-mb", type=click.FloatRange(min=0, min_open=True), help="Memory for one file.")
+@click.option("--limit-mb", type=option_types.Amount("MB", min=0, min_open=True), help="Memory for one file.")
 @click.option("--lenient", is_flag=True, help="Skip malformed events and count them.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @click.option(
-    "--html", "page", metavar="OUT", type=click.Path(path_type=Path), help="Write a picture of one file to OUT."
+    "--html", "page", metavar="OUT", type=option_types.Path(path_type=Path), help="Write a picture of one file to OUT."
 )
 @click.option("--certificate", is_flag=True, help="If a history holds, print the order that explains all results.")
 def check(
@@ -116,7 +115,7 @@ def _all_of(refused: list[Usage]) -> Usage:
 
 def _files(paths: tuple[Path, ...]) -> Iterator[Path]:
     """The files to check, also those in folders, in a fixed order."""
-    for path in map(expand, paths):
+    for path in paths:
         if path.is_dir():
             found = sorted(child for child in path.rglob("*") if child.is_file() and child.suffix.lower() in SUFFIXES)
             if not found:
@@ -140,7 +139,7 @@ def check_one(file: Path, options: Options, page: Path | None) -> Checked:
         from tautolog_checkers.report.page import write_page
 
         try:
-            write_page(expand(page), history, checked.verdict, file.name)
+            write_page(page, history, checked.verdict, file.name)
         except OSError as error:
             raise _usage(error, page) from error
     return checked

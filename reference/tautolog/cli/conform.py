@@ -7,14 +7,14 @@ from pathlib import Path
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.models import load_model
 from tautolog.cli.printing import count
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
-@click.argument("trace", metavar="TRACE", type=click.Path(path_type=Path))
+@click.argument("trace", metavar="TRACE", type=option_types.Path(path_type=Path))
 @click.option("--model", metavar="MODEL", help="Use this model instead of the one in the trace.")
 @click.option("--without", multiple=True, metavar="FIX", help="Remove a fix from the model. May be repeated.")
 def conform(trace: Path, *, model: str | None, without: tuple[str, ...]) -> int:

@@ -7,14 +7,13 @@ from pathlib import Path
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
-from tautolog_files import expand
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
-@click.argument("source", metavar="IN", type=click.Path(path_type=Path))
-@click.argument("target", metavar="OUT", type=click.Path(path_type=Path))
+@click.argument("source", metavar="IN", type=option_types.Path(path_type=Path))
+@click.argument("target", metavar="OUT", type=option_types.Path(path_type=Path))
 @click.option("--format", "format_", metavar="NAME", help="The format of IN. Recognised if not given.")
 @click.option("--lenient", is_flag=True, help="Skip malformed events and count them.")
 def convert(source: Path, target: Path, *, format_: str | None, lenient: bool) -> None:
@@ -36,7 +35,7 @@ def convert(source: Path, target: Path, *, format_: str | None, lenient: bool) -
     except MemoryError:
         raise Usage(f"{source}: its events need more memory than this process may use") from None
     try:
-        count = write(history.events, expand(target))
+        count = write(history.events, target)
     except OSError as error:
         raise Usage(f"{error.filename or target}: {os.strerror(error.errno or 0)}") from error
     except RecursionError:

@@ -7,16 +7,18 @@ from pathlib import Path
 import attrs
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
-@click.argument("path", metavar="PLAN|FIX", type=click.Path(path_type=Path))
+@click.argument("path", metavar="PLAN|FIX", type=option_types.Path(path_type=Path))
 @click.option(
     "--with", "fixes", multiple=True, metavar="FIX", help="Switch on a protection that the plan switches off."
 )
-@click.option("--html", "page", metavar="FILE", type=click.Path(path_type=Path), help="Draw the run as an HTML page.")
+@click.option(
+    "--html", "page", metavar="FILE", type=option_types.Path(path_type=Path), help="Draw the run as an HTML page."
+)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bool) -> int:
     """Run a failure that `tautolog simulate` saved as a PLAN again.
