@@ -13,6 +13,7 @@ import argparse
 import gc
 import sys
 from collections.abc import Iterator
+from statistics import fmean
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
@@ -48,11 +49,15 @@ def main() -> int:
 
 
 def _rows(scenario: Scenario, size: int) -> Iterator[tuple[str, ...]]:
-    usual, large = _timed(scenario, size), _timed(scenario, FACTOR * size)
+    # One short run may meet a fast or a slow moment of the machine, while the long run averages over many.
+    usual = [_timed(scenario, size) for _ in range(2)]
+    large = _timed(scenario, FACTOR * size)
+    usual += [_timed(scenario, size) for _ in range(2)]
     for phase, cost in large.items():
-        growth = cost.total / max(usual[phase].total, NOISE_MS)
+        usual_ms = fmean(costs[phase].total for costs in usual)
+        growth = cost.total / max(usual_ms, NOISE_MS)
         verdict = "ok" if growth <= MOST_GROWTH and cost.longest <= LONGEST_STEP_MS else "MISSED"
-        figures = f"{usual[phase].total:.0f}", f"{cost.total:.0f}", f"{growth:.1f}x", f"{cost.longest:.0f}"
+        figures = f"{usual_ms:.0f}", f"{cost.total:.0f}", f"{growth:.1f}x", f"{cost.longest:.0f}"
         yield scenario.name, f"{FACTOR * size:,}", phase, *figures, cost.longest_step, verdict
 
 
