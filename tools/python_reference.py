@@ -107,7 +107,8 @@ def _statements(module: str) -> list[ast.stmt]:
 
 def _class(node: ast.ClassDef, found: type, *, created: bool) -> Iterator[str]:
     methods = [one for one in node.body if isinstance(one, ast.FunctionDef | ast.AsyncFunctionDef)]
-    bases = f"({', '.join(map(ast.unparse, node.bases))})" if node.bases else ""
+    shown = [name for name in map(ast.unparse, node.bases) if not name.startswith("Old")]  # these hold old names
+    bases = f"({', '.join(shown)})" if shown else ""
     fields = [ast.unparse(one).partition(" = ")[0] for one in node.body if isinstance(one, ast.AnnAssign)]
     fields += [one.name for one in found] if issubclass(found, enum.Enum) else []
     yield "\n    ".join([f"```python\nclass {node.name}{bases}", *(one for one in fields if one[0] != "_")]) + "\n```"

@@ -8,7 +8,7 @@ They work for any system, because they use only the requests of clients and the 
     verdict.outcome, verdict.anomalies, verdict.reason
 """
 
-from tautolog_checkers.checker import check_history
+from tautolog_checkers.old_names import check_history
 from tautolog_checkers.verdict import Outcome, Verdict
 
 __all__ = ["Outcome", "Verdict", "check_history"]

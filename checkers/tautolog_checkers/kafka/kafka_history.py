@@ -6,6 +6,7 @@ from operator import attrgetter
 from typing import Any
 
 from tautolog_checkers.history.events import OK, Event, History, is_client
+from tautolog_checkers.history.first_vocabulary import in_new_vocabulary
 from tautolog_checkers.kafka.logs import Log, Logs
 from tautolog_checkers.kafka.rules import Rules, named_rules
 from tautolog_checkers.kafka.transactions import decode
@@ -33,6 +34,7 @@ class KafkaHistory:
     )  # fmt: skip
 
     def __init__(self, history: History, rules: Rules | str | None = None, *, ww_edges: bool = False) -> None:
+        history = in_new_vocabulary(history)
         self.events = history.events
         decoded = decode(history)
         self.operations = decoded.operations

@@ -23,6 +23,7 @@ from tautolog.campaign import sharing
 from tautolog.campaign.applications import FinalReader, MemberApplication, SharedState
 from tautolog.campaign.faults import Nemesis, draw_plan
 from tautolog.campaign.invariants import Invariants
+from tautolog.campaign.old_names import OldResult
 from tautolog.campaign.profiles import Profile
 from tautolog.campaign.step_invariants import with_checked_steps
 from tautolog.campaign.transactional import COPIED, CopyingApplication
@@ -70,7 +71,7 @@ TRANSACTION_RULES: Final = "simulated-transactions"
 
 
 @attrs.frozen
-class Result:
+class Result(OldResult):
     """The result of one run. `digest` covers the history and the brokers' disks."""
 
     seed: int

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import old_names, printing
 from tautolog.cli.errors import DONE, Usage
 from tautolog.cli.models import events, write
 from tautolog.cli.printing import show, show_json
@@ -128,7 +128,7 @@ def _in_broker(bug: Bug) -> bool:
 
 
 def _document(bug: Bug) -> dict[str, Any]:
-    return {
+    document = {
         "fix": str(bug.fix),
         "title": bug.title,
         "description": bug.description,
@@ -141,6 +141,7 @@ def _document(bug: Bug) -> dict[str, Any]:
         "proof": (bug.proof or bug.model) if bug.obligation else None,
         "in_broker": _in_broker(bug),
     }
+    return document | old_names.of_bug(document)
 
 
 def _changed(plan: Plan) -> Iterator[str]:

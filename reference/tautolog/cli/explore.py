@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import old_names, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.models import events, load_model, parse_bounds, sentences, write
 from tautolog.cli.printing import count, show, show_json
@@ -89,7 +89,8 @@ def explore(
     elif out is not None:
         printing.line(f"{out}: not written, because no guarantee is violated (verdict: {found.verdict})", err=True)
     if as_json:
-        show_json(_document(found))
+        document = _document(found)
+        show_json(document | old_names.of_exploration(document))
     else:
         _print(text, found, wanted)
     return {"holds": DONE, "violated": VIOLATED}.get(found.verdict, UNKNOWN)

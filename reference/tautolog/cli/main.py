@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from tautolog import __version__
+from tautolog.cli import old_names
 from tautolog.cli.errors import UNKNOWN, Problem, Usage, abandon_output, run
 from tautolog.client.errors import Failed, InvalidInput
 
@@ -53,11 +54,12 @@ class Commands(click.Group):
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002  # click's signature
         """Import one command."""
+        cmd_name = old_names.COMMANDS.get(cmd_name, cmd_name)
         if cmd_name not in COMMANDS:
             return None
         module = import_module(f"tautolog.cli.{COMMANDS[cmd_name][0]}")
         command: click.Command = getattr(module, cmd_name.replace("-", "_"))
-        return command
+        return old_names.with_old_options(command)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Call the command, and give the errors of the client their exit codes. If the reader of its output has gone, the result is unknown."""

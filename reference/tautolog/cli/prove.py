@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import old_names, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.models import events, load_model
 from tautolog.cli.printing import show, show_json
@@ -157,7 +157,8 @@ def _bounded(names: tuple[str, ...], without: tuple[str, ...], steps: int, timeo
             if isinstance(found, Trace):
                 lines += ["", f"violated: {one.name}: {one.meaning} ({one.source})", *trace_lines(model, found)]
     if as_json:
-        show_json({"steps": steps, "guarantees": documents})
+        guarantees = [one | old_names.of_guarantee(one) for one in documents]
+        show_json({"steps": steps, "guarantees": guarantees, **old_names.of_bounded_proof(guarantees)})
     else:
         show(("model", "guarantee", f"within {steps} steps", "trace"), rows)
         for line in lines:

@@ -212,7 +212,7 @@ def _report(
             printing.line(f"seed {found.seed} is violated; making its plan smaller takes at most two minutes", err=True)
         result = smaller(found, jobs) if first else found  # the others stay as they are, because this takes time
         files = _keep(result, out)
-        entries.append(fields(result, files))
+        entries.append(fields(result, files) | {"replay": result.replay})
         if not as_json:
             print_result(result, files)
     if as_json:

@@ -15,6 +15,7 @@ import attrs
 from tautolog_modelcheck.conform.trace_file import Logged, Recording, Rows, Seen
 from tautolog_modelcheck.explore.compiled import step
 from tautolog_modelcheck.explore.ground import Ground, Instance, picks
+from tautolog_modelcheck.old_names import with_new_names
 from tautolog_modelcheck.states import Tuple, holds
 from tautolog_spec.language.formulas import LanguageError, Variable
 from tautolog_spec.language.models import Action, Model
@@ -78,6 +79,7 @@ class Validator:
 
     def run(self, recording: Recording) -> Conformance:
         """Validate all events, starting with the initial state."""
+        recording = with_new_names(recording, self.model.name)
         self.states = {self.ground.initial}
         for one in recording.events:
             try:

@@ -1,0 +1,124 @@
+"""The names of earlier releases. Programs that use them keep working; new code does not use them.
+
+Importing `tautolog_checkers` adds them to today's classes, and registers the modules that were renamed.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from functools import wraps
+from importlib.machinery import ModuleSpec
+from importlib.util import module_from_spec
+from operator import attrgetter
+from typing import Any, TypeVar, cast
+
+import attrs
+
+from tautolog_checkers import checker
+from tautolog_checkers.history.events import Event, History
+from tautolog_checkers.history.first_vocabulary import translated
+from tautolog_checkers.kafka import rules
+from tautolog_checkers.kafka.checker import check_kafka
+from tautolog_checkers.verdict import Anomaly, LastState, Outcome, Verdict
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+DELIVERY = (*rules.WHOLE_RUN, "committed-offset-regression", "zombie-commit", "two-owners")
+"""The classes of the module `delivery`."""
+
+_VALUES: dict[str, Callable[[Any], Any]] = {"stuck": lambda texts: tuple(map(LastState, texts))}
+"""Old keyword -> what makes today's value of its value."""
+
+
+def _accepting(function: F, **renamed: str) -> F:
+    """The function, which also takes these old keywords."""
+
+    @wraps(function)
+    def call(*arguments: Any, **keywords: Any) -> Any:
+        for old in renamed.keys() & keywords.keys():
+            value = keywords.pop(old)
+            keywords[renamed[old]] = _VALUES[old](value) if old in _VALUES else value
+        return function(*arguments, **keywords)
+
+    vars(call)["old_keywords"] = renamed
+    return cast("F", call)
+
+
+def _rename(kind: Any, **renamed: str) -> None:
+    for old, new in renamed.items():
+        setattr(kind, old, property(attrgetter(new)))
+    kind.__init__ = _accepting(kind.__init__, **renamed)
+
+
+def _module(name: str, **names: Any) -> None:
+    path = f"tautolog_checkers.{name}"
+    module = sys.modules[path] = module_from_spec(ModuleSpec(path, None, is_package=name == "delivery"))
+    vars(module).update(names)
+    parent, _, last = path.rpartition(".")
+    setattr(sys.modules[parent], last, module)
+
+
+class _Profile(rules.Rules):
+    """Rules with the old constructor. Expected classes are allowed, like all others that are not forbidden."""
+
+    def __init__(
+        self,
+        name: str,
+        forbidden: frozenset[str],
+        expected: frozenset[str] = frozenset(),
+        in_flight: int | None = None,
+        transactional: bool = False,  # noqa: FBT001, FBT002  # as released
+        owes: bool = False,  # noqa: FBT001, FBT002  # as released
+    ) -> None:
+        super().__init__(name, forbidden, in_flight, transactional, owes)
+        vars(self).update(expected=expected, owes=owes)
+
+
+def _check_delivery(history: History, *, allowed: frozenset[str] = frozenset()) -> Verdict:
+    """Check only the classes of a whole run. Without a last read of everything, the verdict is at best unknown."""
+    history = translated(history, {event.process for event in history})
+    readers = [event.process for event in history if event.extra and event.extra.get("final")]
+    ends = [place for place, event in enumerate(history) if event.f == "final-read"]
+    for place in ends if readers else ():
+        end = history.events[place]
+        history.events[place] = Event(end.index, end.process, end.type, end.f, {"process": readers[-1]})
+    verdict = check_kafka(history, rules.Rules("delivery", frozenset(DELIVERY) - allowed))
+    if verdict.outcome is not Outcome.VIOLATED and not ends:
+        verdict = attrs.evolve(verdict, outcome=Outcome.UNKNOWN, reason="the run ended before its last read")
+    anomalies = {name: number for name, number in verdict.anomalies.items() if name in DELIVERY}
+    return attrs.evolve(
+        verdict,
+        model="delivery",
+        rules="delivery" + (f" (allows {', '.join(sorted(allowed))})" if allowed else ""),
+        anomalies=anomalies,
+        examples={name: verdict.examples[name] for name in anomalies},
+        partitions={},
+    )
+
+
+def _with_profile(as_json: Callable[[Verdict], dict[str, Any]]) -> Callable[[Verdict], dict[str, Any]]:
+    return wraps(as_json)(lambda self: as_json(self) | {"profile": self.rules})
+
+
+check_history = _accepting(checker.check_history, profile="rules")
+
+_rename(Anomaly, anomaly="name")
+_rename(Verdict, profile="rules", findings="examples", stuck="last_states")
+_verdict: Any = Verdict
+_verdict.stuck = property(lambda self: tuple(state.text for state in self.last_states))
+_verdict.as_json = _with_profile(Verdict.as_json)
+vars(sys.modules[Verdict.__module__]).update(Finding=Anomaly)
+
+_module("judge", check_history=check_history, QuestionError=checker.CheckError)
+_module("kafka.judge", judge_kafka=_accepting(check_kafka, profile="rules"))
+_module(
+    "kafka.profiles",
+    Profile=_Profile,
+    ProfileError=rules.RulesError,
+    default_profile=rules.default_rules,
+    named_profile=rules.named_rules,
+    **{name: getattr(rules, name) for name in ("JEPSEN", "ALWAYS", "DECLARED", "CLASSES", "SETTINGS", "NAMED")},
+)
+_module("delivery")
+_module("delivery.judge", judge_delivery=_check_delivery, CLASSES=DELIVERY)
