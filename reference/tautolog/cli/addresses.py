@@ -6,6 +6,7 @@ from tautolog.cli.errors import Usage
 from tautolog.core.node import Address
 from tautolog.net.addresses import read_address
 from tautolog.net.directory import Refused
+from tautolog.values import plain_address
 
 
 def parse_address(option: str, text: str) -> Address:
@@ -17,6 +18,6 @@ def parse_address(option: str, text: str) -> Address:
     ('::1', 9092)
     """
     try:
-        return read_address(option, text)
+        return read_address(option, plain_address(text))
     except Refused as refusal:
         raise Usage(str(refusal)) from None

@@ -12,7 +12,7 @@ from typing import Any, NoReturn
 import click
 
 from tautolog.cli.errors import Usage
-from tautolog.cli.remote import cluster_options
+from tautolog.cli.remote import cluster_options, option_or_config
 from tautolog.client import positions, records
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
@@ -29,7 +29,7 @@ from tautolog.client.reading.member import Member, committed_offsets
     metavar="WHERE",
     default="earliest",
     show_default=True,
-    help="First record: earliest, latest, an offset, -N for the last N, or a time (ISO-8601 or ms). A group continues at its committed offset.",
+    help="First record: earliest, latest, an offset, -N for the last N, a time (ISO-8601 or ms), or an age such as 2h. A group continues at its committed offset.",
 )
 @click.option("--follow", is_flag=True, help="At the end, wait for new records until Ctrl-C.")
 @click.option("--group", metavar="G", help="Join this consumer group and commit the printed records.")
@@ -63,9 +63,13 @@ def consume(
     """Print the records of TOPIC up to its current end, or with --follow without end."""
     if text is not None and as_json:
         raise Usage("-f and --json cannot be combined: give one of them")
+    # The group and the start in a file are those of its application. A commit there would take records away from it.
+    group = option_or_config(cluster, "group", "group.id", from_file=False)
+    begin = option_or_config(cluster, "begin", "auto.offset.reset", from_file=False)
+    isolation = option_or_config(cluster, "isolation", "isolation.level")
     position = positions.parse(begin, "--from")
     write = _Writer(records.to_json if as_json else records.printer(text if text is not None else "%s\\n"), limit)
-    committed = (cluster.config("isolation.level") or isolation) == "read_committed"
+    committed = isolation == "read_committed"
     before = signal.signal(signal.SIGTERM, _end)
     try:
         with cluster.admin() as admin:

@@ -11,6 +11,8 @@ from typing import IO, Any, NoReturn
 import click
 
 from tautolog.cli import printing
+from tautolog.extras import missing_extra
+from tautolog_files import UnreadableError
 
 DONE, VIOLATED, UNKNOWN, USAGE, BUG = 0, 1, 2, 64, 70
 FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
@@ -62,6 +64,9 @@ def run(command: click.Command) -> NoReturn:
         if isinstance(error, OSError) and error.errno in FULL:
             abandon_output()
             printing.problem(f"{error.filename or 'standard output'}: {error.strerror}")
+            sys.exit(USAGE)
+        if sentence := str(error) if isinstance(error, UnreadableError) else missing_extra(error):
+            printing.problem(sentence)
             sys.exit(USAGE)
         printing.show_traceback()
         printing.problem(f"this is a bug in tautolog: {type(error).__name__}: {error}")

@@ -83,7 +83,7 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, with_members: bool, as
     "target",
     metavar="WHERE",
     required=True,
-    help="New position: earliest, latest, an offset, -N for N records before the end, or a time.",
+    help="New position: earliest, latest, an offset, -N for N records before the end, a time, or an age such as 2h.",
 )
 @click.option("--dry-run", is_flag=True, help="Print the change without making it.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")

@@ -10,8 +10,8 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.remote import cluster_options, pairs
-from tautolog.client import nulls, records
+from tautolog.cli.remote import cluster_options, option_or_config, pair
+from tautolog.client import lines, nulls, records
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import ClientError, InvalidInput
 from tautolog.client.sending import FLUSH_SECONDS, Sender
@@ -22,7 +22,9 @@ ACKS: Final[dict[str, int]] = {"all": -1, "1": 1, "0": 0}
 @click.command()
 @click.argument("topic")
 @click.option(
-    "--key-separator", metavar="S", help="Text between key and value in a line.  [default: lines have no key]"
+    "--key-separator",
+    metavar="S",
+    help=r"Text between key and value in a line, such as : or \t.  [default: lines have no key]",
 )
 @click.option(
     "--header", "headers", metavar="NAME=VALUE", multiple=True, help="Add a header to each record. Repeatable."
@@ -32,6 +34,9 @@ ACKS: Final[dict[str, int]] = {"all": -1, "1": 1, "0": 0}
     "as_json",
     is_flag=True,
     help="Read each line as a JSON object: key, value, headers, partition, timestamp.",
+)
+@click.option(
+    "--raw", is_flag=True, help="Take the input as bytes, even if it looks like text with a BOM or with CRLF."
 )
 @click.option(
     "--partition", type=click.IntRange(0), help="Write all records to this partition.  [default: chosen by key]"
@@ -52,6 +57,7 @@ def produce(
     key_separator: str | None,
     headers: tuple[str, ...],
     as_json: bool,
+    raw: bool,
     partition: int | None,
     acks: str,
     compression: str,
@@ -61,11 +67,19 @@ def produce(
         raise Usage("with --json the key is a field of the line: leave out --key-separator")
     if key_separator == "":
         raise Usage("--key-separator is empty: give at least one character")
-    shared = [(name, value.encode()) for name, value in pairs(headers, "--header").items()]
-    outgoing = _lines(key_separator.encode() if key_separator else None, as_json=as_json)
+    if as_json and raw:
+        raise Usage("JSON is text: leave out --raw")
+    shared = [(name, value.encode()) for name, value in (pair(text, "--header") for text in headers)]
+    if as_json:
+        outgoing: Iterator[records.Outgoing] = (
+            records.from_json(line, f"line {number}") for number, line in lines.of_text(sys.stdin.buffer)
+        )
+    else:
+        outgoing = _records(lines.of_data(sys.stdin.buffer, cluster.warn, raw=raw), key_separator)
+    acks = option_or_config(cluster, "acks", "acks")
+    compression = option_or_config(cluster, "compression", "compression.type")
     config = {
         "acks": ACKS[acks],
-        "enable_idempotence": acks == "all",
         "compression_type": None if compression == "none" else compression,
         "linger_ms": 5,
         "value_serializer": nulls.serializer(),
@@ -88,17 +102,16 @@ def produce(
     printing.line(f"produced {printing.count(sender.done, 'record')} to {topic}")
 
 
-def _lines(separator: bytes | None, *, as_json: bool) -> Iterator[records.Outgoing]:
-    """Yield one record for each line of standard input."""
-    for number, raw in enumerate(sys.stdin.buffer, 1):
-        line = raw.removesuffix(b"\n").removesuffix(b"\r")
-        if as_json:
-            if line.strip():
-                yield records.from_json(line, f"line {number}")
-        elif separator is None:
-            yield records.Outgoing(None, line, [])
-        else:
-            key, found, value = line.partition(separator)
-            if not found:
-                raise InvalidInput(f"line {number}: the key separator {separator.decode()!r} is missing")
+def _records(found: Iterator[tuple[int, bytes]], written: str | None) -> Iterator[records.Outgoing]:
+    """Yield one record for each line. `written` is the key separator. With it, a blank line is no record."""
+    if written is None:
+        yield from (records.Outgoing(None, line, []) for _, line in found)
+        return
+    separators = [records.unescaped(written), written.encode()]  # the first record tells if the backslash is meant
+    for number, line in found:
+        if separator := next((one for one in separators if one in line), None):
+            separators = [separator]
+            key, _, value = line.partition(separator)
             yield records.Outgoing(key, value, [])
+        elif line.strip():
+            raise InvalidInput(f"line {number}: the key separator '{written}' is missing")

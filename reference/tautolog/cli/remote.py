@@ -7,9 +7,12 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
+from click.core import ParameterSource
 
+from tautolog import values
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
+from tautolog.client import config_names
 from tautolog.client import configs as client_config
 from tautolog.client.cluster import Cluster
 
@@ -33,13 +36,12 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
         *args: Any, bootstrap: str, command_config: Path | None, properties: tuple[str, ...], **kwargs: Any
     ) -> Any:
         _check_texts(click.get_current_context())
-        from_file = client_config.read(command_config)
+        from_file, by_hand = client_config.read(command_config), config_names.standard(pairs(properties, "-X"))
+        source = click.get_current_context().get_parameter_source("bootstrap")
         configured = from_file.pop("bootstrap.servers", bootstrap)
-        if click.get_current_context().get_parameter_source("bootstrap") is click.core.ParameterSource.DEFAULT:
-            bootstrap = configured
-        return command(
-            *args, cluster=Cluster(bootstrap, pairs(properties, "-X"), from_file, printing.problem), **kwargs
-        )
+        given = by_hand.pop("bootstrap.servers", configured if source is ParameterSource.DEFAULT else bootstrap)
+        addresses = bootstrap if source is ParameterSource.COMMANDLINE else given
+        return command(*args, cluster=Cluster(addresses, by_hand, from_file, printing.problem), **kwargs)
 
     wrapped.__doc__ = command.__doc__
     wrapped.__name__ = command.__name__
@@ -63,6 +65,19 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return named(command_config_option(more(wrapped)))
 
 
+def option_or_config(cluster: Cluster, option: str, config: str, *, from_file: bool = True) -> Any:
+    """Return the value of an option that a client config can set, too: first the option, then `-X`, the file, and the default."""
+    context = click.get_current_context()
+    configured = cluster.take(config, from_file=from_file)
+    if configured is None or context.get_parameter_source(option) is not ParameterSource.DEFAULT:
+        return context.params[option]
+    kind = next(parameter.type for parameter in context.command.params if parameter.name == option)
+    try:
+        return kind.convert(configured, None, context)
+    except click.BadParameter as error:
+        raise Usage(f"the client config {config}: {error.message.rstrip('.')}") from None
+
+
 def _check_texts(context: click.Context) -> None:
     """Refuse an argument that no request can carry. kafka-python would wait for ever for the answer."""
     for parameter in context.command.params:
@@ -73,12 +88,17 @@ def _check_texts(context: click.Context) -> None:
                     raise Usage(f"{text} is not valid UTF-8")
 
 
+def pair(text: str, option: str) -> tuple[str, str]:
+    """Read NAME=VALUE."""
+    name, equals, value = text.partition("=")
+    if not equals or not name:
+        raise Usage(f"{option} {text!r}: write NAME=VALUE")
+    return name, value
+
+
 def pairs(texts: tuple[str, ...], option: str) -> dict[str, str]:
-    """Read the NAME=VALUE texts of a repeatable option."""
-    found = {}
-    for text in texts:
-        name, equals, value = text.partition("=")
-        if not equals or not name:
-            raise Usage(f"{option} {text!r}: write NAME=VALUE")
-        found[name] = value
-    return found
+    """Read the configs of a repeatable option. A duration or a size may have a unit."""
+    try:
+        return {name: values.config(name, value) for name, value in (pair(text, option) for text in texts)}
+    except ValueError as error:
+        raise Usage(f"{option} {error}") from None

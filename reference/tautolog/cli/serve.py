@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from tautolog import values
 from tautolog.cli import errors, option_types, printing
 from tautolog.cli.addresses import parse_address
 from tautolog.cli.errors import BUG, DONE, Usage
@@ -82,7 +83,12 @@ def serve(
     from tautolog.net.run import run
     from tautolog.net.server import DiskTooSlow
 
-    settings = read_settings(config) | read_pairs(pairs)
+    try:
+        written = read_settings(config) | read_pairs(pairs)
+        settings = {name: values.config(name, text) for name, text in written.items()}
+    except ValueError as error:
+        raise Usage(str(error)) from None
+    listen, advertise = (text and ",".join(map(values.plain_address, text.split(","))) for text in (listen, advertise))
     policy, interval_ms = syncing(settings, fsync, fsync_interval_ms)
     observing.take(settings, brokers or 1)
     if brokers is not None:

@@ -115,7 +115,7 @@ def alter(
         topics.change_configs(admin, cluster, name, changes | dict.fromkeys(dropped))
         if partitions is not None:
             topics.add_partitions(admin, cluster, name, partitions)
-    done = [*configs, *(f"{config} removed" for config in dropped)]
+    done = [*map("=".join, changes.items()), *(f"{config} removed" for config in dropped)]
     printing.line(f"altered topic {name}: {', '.join(done + [f'{partitions} partitions'] * bool(partitions))}")
 
 

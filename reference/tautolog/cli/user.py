@@ -9,6 +9,7 @@ import click
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options
+from tautolog.client import lines
 from tautolog.client.admin import users
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import CHANGE_MS, connect
@@ -71,7 +72,7 @@ def _password() -> bytes:
     """Read the password. There is no option for it, because all users of a machine can see a command line."""
     if sys.stdin.isatty():
         return str(click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True)).encode()
-    password = sys.stdin.buffer.readline().rstrip(b"\r\n")
+    _, password = next(lines.of_data(sys.stdin.buffer, printing.problem), (0, b""))
     if not password:
         raise Usage("the password is empty: write it to standard input, or run the command in a terminal")
     return password

@@ -16,6 +16,7 @@ import click
 from tautolog.cli import logs, option_types, printing
 from tautolog.cli.errors import DONE, USAGE, Usage
 from tautolog.cli.remote import command_config_option
+from tautolog.client import config_names
 from tautolog.client import configs as client_config
 from tautolog.client.errors import Failed
 
@@ -78,11 +79,7 @@ def work(
         sys.stdout.reconfigure(line_buffering=True)  # in a pipe, Python would hold back what handlers print
     logs.start_beside_application(log_level)
     worker = load(target)
-    security, others = client_config.split(client_config.read(command_config))
-    worker.bootstrap = others.pop("bootstrap.servers", worker.bootstrap)
-    client_config.unused(list(others), printing.problem)
-    if security is not None:
-        worker.kafka |= client_config.for_aiokafka(security)
+    _configure(worker, client_config.read(command_config))
     for name, value in settings.items():
         if value is not None:
             setattr(worker, name, value)
@@ -98,6 +95,30 @@ def work(
     if command_config is not None:
         options += ["--command-config", str(command_config)]
     context.exit(asyncio.run(run(worker, supervisor, [sys.executable, "-m", "tautolog", "work", target, *options])))
+
+
+def _configure(worker: Worker, from_file: dict[str, str]) -> None:
+    """Take the cluster and its security from a client's file, and the tuning that the worker's own settings leave open.
+
+    The group, the start of a new group and the isolation decide which messages the handlers get, so only the program sets them.
+    """
+    from tautolog.worker import settings
+
+    security, others = client_config.split(from_file)
+    worker.bootstrap = others.pop("bootstrap.servers", worker.bootstrap)
+    if security is not None:
+        worker.kafka |= client_config.for_aiokafka(security)
+    own = {**settings.DEFAULTS, **worker.kafka, "group_id": worker.group}
+    unused = []
+    for name, text in others.items():
+        key = name.replace(".", "_")
+        if key in settings.LEAST or key in {"client_id", "client_rack"}:
+            worker.kafka.setdefault(key, config_names.typed(name, text, int if key in settings.LEAST else str))
+        elif key in {"group_id", "auto_offset_reset", "isolation_level"}:
+            unused += [name] * (text != own[key])
+        elif not config_names.is_common(name):
+            unused.append(name)
+    client_config.unused(unused, printing.problem)
 
 
 async def run(worker: Worker, supervisor: int | None, command: list[str]) -> int:

@@ -15,15 +15,15 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from tautolog import values
+from tautolog.client import config_names, tunnel
 from tautolog.client import configs as client_config
 from tautolog.client import library as client_library
-from tautolog.client import tunnel
 from tautolog.client.connection import Connection
 from tautolog.client.errors import LOG_WARNING, Failed, InvalidInput, Warn
 from tautolog.client.protocol import Session, name_of_code
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.security.scram import LoginError
-from tautolog.extras import how_to_install
 from tautolog.net.security import tls
 from tautolog.net.security.settings import SettingsError
 
@@ -62,24 +62,29 @@ class Cluster:
         warn: Warn = LOG_WARNING,
     ) -> None:
         self.warn = warn
-        self.addresses = [_address(part) for part in bootstrap.split(",") if part.strip()]
-        if not self.addresses:
-            raise InvalidInput("--bootstrap is empty: give HOST:PORT")
+        by_hand = config_names.standard(properties)
+        self.security, self.properties = client_config.split(config_names.standard(from_file or {}) | by_hand)
+        try:
+            self.addresses = values.brokers(bootstrap, self.security.protocol.name if self.security else "PLAINTEXT")
+        except ValueError as error:
+            raise InvalidInput(f"--bootstrap {error}") from None
         self.name = ",".join(f"{host}:{port}" for host, port in self.addresses)
-        self.security, self.properties = client_config.split((from_file or {}) | properties)
-        self._optional = [name for name in self.properties if name not in properties]
+        self._by_hand = by_hand.keys()
         self._checked = False
-        """Whether each config has been used by a client, or has been named as one without effect."""
 
     def __str__(self) -> str:
         return self.name
 
     def ignore(self, *names: str) -> None:
-        """Leave out client configs that would make this command wrong, and say so. A file of an application may have them."""
-        for name in list(self.properties):
-            if name.replace("_", ".") in names:
-                del self.properties[name]
-                self.warn(f"{name} is ignored, because this command chooses it")
+        """Leave out client configs that would make this command wrong. A file of an application may have them."""
+        for name in names:
+            if self.properties.pop(name, None) is not None and name in self._by_hand:
+                self.warn(f"-X {name} is ignored, because this command chooses it")
+
+    def take(self, name: str, *, from_file: bool = True) -> str | None:
+        """Return the value of a config that the command applies itself. No client gets it."""
+        value = self.properties.pop(name, None)
+        return value if from_file or name in self._by_hand else None
 
     @contextmanager
     def admin(self, **config: Any) -> Iterator[KafkaAdminClient]:
@@ -126,7 +131,7 @@ class Cluster:
     @contextmanager
     def failures(self) -> Iterator[None]:
         """Turn exceptions of the client library into one message."""
-        from kafka.errors import BrokerResponseError, KafkaError, KafkaTimeoutError, UnsupportedCodecError
+        from kafka.errors import BrokerResponseError, KafkaError, KafkaTimeoutError
 
         try:
             yield
@@ -135,21 +140,12 @@ class Cluster:
             raise Failed(self.refusal("the request", code, text)) from None
         except KafkaTimeoutError as error:
             raise Failed(f"{self} did not answer in time: {error.args[0] if error.args else error}") from None
-        except UnsupportedCodecError as error:
-            raise Failed(f"{error.args[0] if error.args else error}: {how_to_install('codecs')}") from None
         except KafkaError as error:
             raise Failed(f"{self} cannot be used: {error}") from None
 
     def first_connection(self, answer_ms: int) -> tuple[tuple[str, int], Connection]:
         """Return a bootstrap address that answers, and a connection to it."""
-        if not self._checked:
-            self._checked = True
-            others = [name for name in self.properties if name.replace("_", ".") not in _OF_CONNECTIONS]
-            for name in (name for name in others if name not in self._optional):
-                if not _is_client_config(name):
-                    raise InvalidInput(f"-X {name}: the client has no config with this name")
-                self.warn(f"-X: this command does not use {name}")
-            client_config.unused([name for name in others if name in self._optional], self.warn)
+        self._check_names()
         address = self._first_to_answer()
         try:
             return address, self.connection(address, answer_ms)
@@ -160,13 +156,15 @@ class Cluster:
         """Connect to a broker and log in. `answer_ms` is the default of `request.timeout.ms`. Raises one of `BROKEN`."""
         timeout = self.config("request.timeout.ms") or str(answer_ms)
         if not timeout.isdecimal() or not 0 < int(timeout) < 2**31:
-            raise InvalidInput(f"-X request.timeout.ms: {timeout!r} is not a number from 1 to {2**31 - 1}")
+            raise InvalidInput(
+                f"the client config request.timeout.ms: {timeout!r} is not a number from 1 to {2**31 - 1}"
+            )
         connected = self._socket(*address, int(timeout) / 1000)
         return Connection(connected, address[0], self.security, self.config("client.id") or "tautolog")
 
     def config(self, name: str) -> str | None:
-        """Return the value of a client config. kafka-python's spelling of the name counts, too."""
-        return self.properties.get(name) or self.properties.get(name.replace(".", "_"))
+        """Return the value of a client config, by its name in Java."""
+        return self.properties.get(name)
 
     @property
     def _proxy(self) -> str | None:
@@ -190,18 +188,17 @@ class Cluster:
         because = f": {message.rstrip('.')}" if message else ""
         return f"{self} refused {what}{because} ({name_of_code(code)})"
 
-    def _connect(self, client: Callable[..., Any], config: dict[str, Any]) -> Any:
+    def _connect(self, client: Any, config: dict[str, Any]) -> Any:
         from kafka.errors import KafkaConfigurationError, KafkaError
 
-        if not self._checked:
-            client_config.unused([name for name in self._optional if not _is_client_config(name)], self.warn)
-        self._checked = True
+        self._check_names()
+        by_hand = {name: value for name, value in self.properties.items() if name in self._by_hand}
         options = {
             "bootstrap_servers": [f"{host}:{port}" for host, port in self.addresses],
             "client_id": "tautolog",
             "bootstrap_timeout_ms": int(1000 * ANSWER_SECONDS),
-            **config,
-            **self._client_config(client),
+            **client_config.tuning(client.DEFAULT_CONFIG, config, self.properties, by_hand),
+            **({} if self.security is None else client_config.for_kafka_python(self.security)),
         }
         if self._proxy is None:
             options["bootstrap_servers"] = "{}:{}".format(*self._first_to_answer())
@@ -212,22 +209,19 @@ class Cluster:
         except (KafkaError, OSError):
             raise self._silent() from None
 
-    def _client_config(self, client: Any) -> dict[str, Any]:
-        """Return the configs with the names and types of the client library."""
-        known = client.DEFAULT_CONFIG
-        found = {} if self.security is None else client_config.for_kafka_python(self.security)
-        for name, value in self.properties.items():
-            key = name.replace(".", "_")
-            if key not in known:
-                if name in self._optional:
-                    continue
+    def _check_names(self) -> None:
+        """Refuse a name after `-X` that no client has, and name those of the file. Either may be a typing error."""
+        if self._checked:
+            return
+        self._checked = True
+        others = [name for name in self.properties if name not in _OF_CONNECTIONS]
+        unknown = [name for name in others if not config_names.is_common(name) and not _is_client_config(name)]
+        for name in (name for name in others if name in self._by_hand):
+            if name in unknown:
                 raise InvalidInput(f"-X {name}: the client has no config with this name")
-            kind = type(known[key])
-            try:
-                found[key] = value.lower() == "true" if kind is bool else kind(value) if kind in {int, float} else value
-            except ValueError:
-                raise InvalidInput(f"-X {name}: {value!r} is not a number") from None
-        return found
+            if not _is_client_config(name) or name in client_config.UNUSED or name.endswith("serializer"):
+                self.warn(f"-X: this command does not use {name}")
+        client_config.unused(unknown, self.warn)
 
     def _first_to_answer(self) -> tuple[str, int]:
         """Return the first address that answers. The client library waits for a random one, which may hang.
@@ -331,15 +325,6 @@ def with_retries(call: Callable[[], Result]) -> Result:
             if not error.retriable or isinstance(error, KafkaTimeoutError) or time.monotonic() > deadline:
                 raise
         time.sleep(0.1)
-
-
-def _address(text: str) -> tuple[str, int]:
-    host, colon, port = text.strip().rpartition(":")
-    if not colon:
-        host, port = text.strip(), "9092"
-    if not host or not port.isdecimal() or not 0 < int(port) < 65536:
-        raise InvalidInput(f"--bootstrap: {text.strip()!r}: write HOST:PORT")
-    return host.strip("[]"), int(port)
 
 
 def _is_client_config(name: str) -> bool:

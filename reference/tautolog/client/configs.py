@@ -1,60 +1,57 @@
 """The client configs of a command: `--command-config FILE` and `-X NAME=VALUE`.
 
-The names are those of Kafka's Java client, so a file for Kafka's own tools works here. The most common names of librdkafka and of
-kafka-python work, too. kafka-python and aiokafka have the same arguments for TLS and SASL, so one translation serves all commands.
+The file of an application works here, from Java or librdkafka. A command takes the configs that mean something to it, and skips the
+others, but never one that asks for security. kafka-python and aiokafka have the same arguments for TLS and SASL.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from tautolog.client import config_names
 from tautolog.client.config_files import read_settings
 from tautolog.client.errors import InvalidInput, Warn
 from tautolog.core.configs import definitions
 from tautolog.net.security.client import ClientSecurity
 from tautolog.net.security.settings import OAUTHBEARER, SettingsError
 
-_SECURITY: Final = ("security.", "ssl.", "sasl.")
-_OF_CLIENTS: Final = ("security.protocol", "sasl.mechanism", "sasl.username", "sasl.password", "ssl.key.location")
+_SECURITY: Final = ("security.", "ssl.", "sasl.", "enable.ssl.")
+_OF_CLIENTS: Final = ("security.protocol", "sasl.mechanism", "sasl.username", "sasl.password")
 """The security configs that a broker does not have."""
-_OF_LIBRDKAFKA: Final = {
-    "sasl.mechanisms": "sasl.mechanism",
-    "sasl.oauthbearer.client.id": "sasl.oauthbearer.client.credentials.client.id",
-    "sasl.oauthbearer.client.secret": "sasl.oauthbearer.client.credentials.client.secret",
-    "ssl.ca.location": "ssl.truststore.location",
-    "ssl.certificate.location": "ssl.keystore.location",
-}
-_OF_KAFKA_PYTHON: Final = {
-    "security_protocol": "security.protocol",
-    "sasl_mechanism": "sasl.mechanism",
-    "sasl_plain_username": "sasl.username",
-    "sasl_plain_password": "sasl.password",
-    "ssl_cafile": "ssl.truststore.location",
-    "ssl_certfile": "ssl.keystore.location",
-    "ssl_keyfile": "ssl.key.location",
-    "ssl_password": "ssl.key.password",
-}
+_OF_KERBEROS: Final = "sasl.kerberos."
+"""These have no effect with another mechanism, and GSSAPI is refused."""
+_OF_LIBRARY: Final = ("client.id", "client.rack", "client.dns.lookup", "proxy.url", "socks5.proxy")
+"""The configs with a text that kafka-python gets. For the others it wants objects, or they make a client act as the application."""
+_ONLY_BY_HAND: Final = ("api.version", "group.instance.id")
+"""More of them, which only `-X` passes on."""
+UNUSED: Final = ("enable.auto.commit", "transactional.id", "partitioner", "partition.assignment.strategy")
+"""A command commits only what it has printed, must not fence a producer, and cannot load a class."""
 
 
 def read(path: Path | None) -> dict[str, str]:
     """Read the file of `--command-config`."""
-    return read_settings(path, "--command-config")
+    return config_names.standard(read_settings(path, "--command-config"))
 
 
 def split(properties: dict[str, str]) -> tuple[ClientSecurity | None, dict[str, str]]:
     """Return the security that these configs describe, if they have any, and the other configs."""
-    properties = {_OF_KAFKA_PYTHON.get(name, name): value for name, value in properties.items()}
+    properties = config_names.standard(properties)
     others = {name: value for name, value in properties.items() if not name.startswith(_SECURITY)}
-    settings = {_OF_LIBRDKAFKA.get(name, name): value for name, value in properties.items() if name not in others}
-    if not settings:
-        return None, others
-    for name in settings:
-        if name not in _OF_CLIENTS and name not in definitions.broker():
-            raise InvalidInput(f"{name}: the client has no config with this name")
+    settings = {name: value for name, value in properties.items() if name not in others}
+    for name, value in settings.items():
+        if name == "enable.ssl.certificate.verification":
+            raise InvalidInput(f"{name}={value} is not supported: name the broker's certificate in ssl.ca.location")
+        if value and name not in _OF_CLIENTS and name not in definitions.broker() and not name.startswith(_OF_KERBEROS):
+            raise InvalidInput(f"{name}: the client has no config with this name, and skips none for security")
     if "security.protocol" not in settings:  # the default would send everything without encryption
-        raise InvalidInput(f"{next(iter(settings))} needs security.protocol: choose SSL, SASL_SSL or SASL_PLAINTEXT")
+        for name, value in properties.items():
+            if value and (name in settings or _asks_for_security(name, value)):
+                choices = "SSL, SASL_SSL or SASL_PLAINTEXT"
+                raise InvalidInput(f"{name} needs security.protocol, with exactly this name: choose {choices}")
+        return None, others
     try:
         security = ClientSecurity(settings)
         if security.mechanism == OAUTHBEARER:
@@ -64,10 +61,54 @@ def split(properties: dict[str, str]) -> tuple[ClientSecurity | None, dict[str, 
     return security, others
 
 
-def unused(names: list[str], warn: Warn) -> None:
+def _asks_for_security(name: str, value: str) -> bool:
+    """Recognise a config for security behind a prefix, such as `producer.` or `spring.kafka.`, or with a typing error."""
+    if "schema.registry." in name:
+        return False
+    if re.search(r"(?i)^\W*(sasl_ssl|sasl_plaintext|ssl)\W*$", value):
+        return True
+    return re.search(r"\.sasl\.|(kafka|producer|consumer|admin|properties|default)\.ssl\.", name) is not None
+
+
+def unused(names: Iterable[str], warn: Warn) -> None:
     """Warn about configs of the file that have no effect. They are no error, because other programs may use the file, too."""
-    if names:
-        warn(f"--command-config: this command does not use {', '.join(names)}")
+    if listed := ", ".join(names):
+        warn(f"--command-config: this command does not use {listed}")
+
+
+def tuning(
+    defaults: Mapping[str, Any], chosen: Mapping[str, Any], from_file: Mapping[str, str], by_hand: Mapping[str, str]
+) -> dict[str, Any]:
+    """Return the arguments for a client of kafka-python, which has these `defaults`.
+
+    `chosen` are the arguments of the command. The file changes only their times, and `-X` changes each.
+    """
+    arguments = dict(chosen)
+    for name, text in {**from_file, **by_hand}.items():
+        key = name.replace(".", "_")
+        if key not in defaults or name in UNUSED or (key in chosen and name not in by_hand and not key.endswith("_ms")):
+            continue
+        kind = type(defaults[key])
+        if name in {"acks", "compression.type"}:
+            arguments[key] = None if text == "none" else -1 if text == "all" else config_names.typed(name, text, kind)
+        elif kind in {bool, int, float} or name in _OF_LIBRARY or (name in _ONLY_BY_HAND and name in by_hand):
+            arguments[key] = config_names.typed(name, text, kind)
+    return arguments | _consistent({**defaults, **arguments})
+
+
+def _consistent(config: dict[str, Any]) -> dict[str, Any]:
+    """Return the changes that kafka-python needs for combinations that Java or librdkafka accept."""
+    timeout = config["request_timeout_ms"]
+    changes: dict[str, Any] = {}
+    if "acks" in config:
+        idempotent = config["enable_idempotence"] and config["acks"] in {-1, "all"} and config["retries"] > 0
+        in_flight = "max_in_flight_requests_per_connection"
+        changes |= {"enable_idempotence": idempotent, in_flight: min(config[in_flight], 5)}
+        changes["delivery_timeout_ms"] = max(config["delivery_timeout_ms"], config["linger_ms"] + timeout)
+    if "fetch_max_wait_ms" in config:
+        changes["fetch_max_wait_ms"] = min(config["fetch_max_wait_ms"], timeout // 2)
+        changes["connections_max_idle_ms"] = max(config["connections_max_idle_ms"], timeout + 1)
+    return changes
 
 
 def for_kafka_python(security: ClientSecurity) -> dict[str, Any]:

@@ -11,6 +11,7 @@ import re
 import warnings
 from typing import Final
 
+from tautolog.client.codec_modules import stand_ins
 from tautolog.client.errors import InvalidInput
 
 LOWEST: Final = "3.0.11"
@@ -24,7 +25,8 @@ def require() -> None:
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
-            import kafka
+            with stand_ins():
+                import kafka
     except ImportError:  # also version 2.0.2 on Python 3.12
         found = "it cannot be imported"
     else:

@@ -1,14 +1,19 @@
 """Reads positions in a partition and finds their offsets.
 
-A position is `earliest`, `latest`, an offset, `-N` for N records before the end, or a time. A time is ISO-8601 (UTC if it has
-no zone) or milliseconds since 1970. A number of 13 digits or more is a time, and so is a number after `@`.
+A position is `earliest`, `latest`, an offset, `-N` for N records before the end, a time, or an age such as `2h`. A time is ISO-8601
+(UTC if it has no zone) or milliseconds since 1970. A number of 13 digits is a time, and so is a number after `@`. A number that is
+more likely a date or a time in another unit is refused, because a wrong guess would move a group to an end of its topic.
 """
 
 from __future__ import annotations
 
+import re
+import time
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from tautolog import values
 from tautolog.client.cluster import Cluster, with_retries
 from tautolog.client.errors import Failed, InvalidInput
 
@@ -37,23 +42,54 @@ def parse(text: str, option: str) -> Position:
     word = text.strip().lower()
     if word in {"earliest", "beginning", "latest", "end"}:
         return Position({"beginning": "earliest", "end": "latest"}.get(word, word))
-    if word.isdecimal():
-        return Position("time" if len(word) > TIME_DIGITS else "offset", int(word))
-    if word[:1] == "-" and word[1:].isdecimal():
+    if re.fullmatch(r"-\d{1,19}", word):
         return Position("tail", int(word[1:]))
-    if word[:1] == "@" and word[1:].isdecimal():
-        return Position("time", int(word[1:]))
-    expected = "earliest, latest, an offset, -N or a time (ISO-8601 or ms)"
+    if word.isdecimal() and len(word) <= TIME_DIGITS:
+        return Position("offset", int(word))
+    if re.fullmatch(r"@?\d{1,19}", word):
+        return Position("time", _milliseconds(word.removeprefix("@"), f"{option} {text!r}"))
+    duration = text.strip().removeprefix("@").removeprefix("-").removesuffix("ago")
+    if values.has_unit(duration) and not re.fullmatch(r"\d{8}t\d+z", word):
+        try:
+            milliseconds = int(values.amount(duration, "ms"))
+        except ValueError as error:
+            raise InvalidInput(f"{option} {text!r}: {error}") from None
+        now = round(1000 * time.time())
+        if word[0] != "@" and milliseconds > now // 2:
+            raise InvalidInput(f"{option} {text!r} is too long for an age: for a time since 1970, write @{duration}")
+        return Position("time", min(milliseconds, 2**63 - 1) if word[0] == "@" else now - milliseconds)
+    expected = "earliest, latest, an offset, -N, a time (ISO-8601 or ms) or an age such as 2h"
     return Position("time", parse_time(text, option, expected))
 
 
 def parse_time(text: str, option: str, expected: str = "a time (ISO-8601 or ms)") -> int:
     """Return an ISO-8601 time in milliseconds since 1970. A time without a zone is UTC."""
+    word = text.strip()
+    if re.fullmatch(r"\d{9,19}", word):  # Python would read some of these as a date and an hour
+        return _milliseconds(word, f"{option} {text!r}")
     try:
-        moment = datetime.fromisoformat(text.strip())
+        moment = datetime.fromisoformat(word.upper().removesuffix(" UTC"))
     except ValueError:
         raise InvalidInput(f"{option} {text!r}: expected {expected}") from None
     return round((moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp() * 1000)
+
+
+def _milliseconds(digits: str, where: str) -> int:
+    if advice := _as_other_time(digits):
+        raise InvalidInput(f"{where} is ambiguous: {advice}; for milliseconds since 1970, write @{digits}ms")
+    return min(int(digits), 2**63 - 1)
+
+
+def _as_other_time(digits: str) -> str | None:
+    """If the number looks like a date, or like seconds, microseconds or nanoseconds since 1970, say how to write this time."""
+    layout = {8: "%Y%m%d", 10: "%Y%m%d%H", 12: "%Y%m%d%H%M", 14: "%Y%m%d%H%M%S"}.get(len(digits))
+    moment = None
+    if layout and digits.startswith(("19", "20")):
+        with suppress(ValueError):
+            moment = datetime.strptime(digits, layout).replace(tzinfo=UTC)
+    if moment is None and len(digits) in {10, 16, 19} and digits[0] in "12":
+        moment = datetime.fromtimestamp(int(digits[:10]), UTC)
+    return moment and f"for the time, write {moment:%Y-%m-%dT%H:%M:%SZ}"
 
 
 def partitions_of(
@@ -103,6 +139,10 @@ def resolve(
         wanted = {tp: end - position.value for tp, end in ends.items()}
     elif position.kind == "offset":
         wanted = dict.fromkeys(ends, position.value)
+        advice = _as_other_time(str(position.value))
+        if advice and not any(starts[tp] <= position.value <= end for tp, end in ends.items()):
+            side = "beyond the end" if position.value > max(ends.values()) else "outside"
+            raise InvalidInput(f"offset {position.value} is {side} of each partition, and looks like a time: {advice}")
     else:
         from kafka import IsolationLevel
 

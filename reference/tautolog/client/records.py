@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -36,6 +37,22 @@ class Outgoing(NamedTuple):
 
 
 ESCAPES: Final = {"n": b"\n", "t": b"\t", "r": b"\r", "0": b"\0", "\\": b"\\"}
+
+
+def unescaped(text: str) -> bytes:
+    r"""Return the bytes that a text with the escapes of a format stands for. Another backslash is itself.
+
+    >>> unescaped(r"\t\x1f\u0001\d")
+    b'\t\x1f\x01\\d'
+    """
+
+    def meant(found: re.Match[bytes]) -> bytes:
+        code = found[1].decode()
+        if code[0] == "u":
+            return chr(int(code[1:], 16)).encode(errors="surrogatepass")
+        return bytes.fromhex(code[1:]) if code[0] == "x" else ESCAPES[code]
+
+    return re.sub(rb"\\(x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|[ntr0\\])", meant, text.encode())
 
 
 def _size(data: bytes | None) -> bytes:
@@ -122,40 +139,90 @@ def _shown(data: bytes | None) -> Any:
         return {"base64": base64.b64encode(data).decode()}
 
 
-def from_json(line: bytes, where: str) -> Outgoing:
+class _Number(str):
+    """A number of JSON as it is written. A float would change `19.90`, and lose digits."""
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return str(self)
+
+
+class _Object(list[tuple[str, Any]]):
+    """The members of an object of JSON. A dict would lose those whose name occurs again."""
+
+
+_DECODER: Final = json.JSONDecoder(
+    parse_float=_Number, parse_int=_Number, parse_constant=_Number, object_pairs_hook=_Object
+)
+_STRING: Final = json.JSONEncoder(ensure_ascii=False).encode
+MAX_DEPTH: Final = 500
+"""The levels of nesting in a key or a value."""
+
+
+def from_json(line: str | bytes, where: str) -> Outgoing:
     """Read one line of JSON. Error messages begin with `where`.
 
     >>> from_json(b'{"key": "k", "value": {"id": 1}, "headers": {"a": "b"}, "partition": 2}', "line 1")
     Outgoing(key=b'k', value=b'{"id":1}', headers=[('a', b'b')], partition=2, timestamp=None)
     """
     try:
-        document = json.loads(line)
+        members = _DECODER.decode(line if isinstance(line, str) else line.decode())
     except ValueError as error:
         raise InvalidInput(f"{where} is not JSON: {error}") from None
-    if not isinstance(document, dict):
+    except RecursionError:
+        raise _too_deep(where) from None
+    if not isinstance(members, _Object):
         raise InvalidInput(f'{where} is not a JSON object such as {{"key": "k", "value": "v"}}')
+    document = dict(members)
+    if len(document) < len(members):
+        raise InvalidInput(f"{where} has a field twice: write one record in each line")
     known = {"key", "value", "headers", "partition", "timestamp", "topic", "offset"}
     for name in document:
         if name not in known:
             raise InvalidInput(f"{where}: the field {name!r} is unknown: use key, value, headers, partition, timestamp")
-    partition, timestamp = document.get("partition"), document.get("timestamp")
-    if isinstance(timestamp, str):
+    partition, timestamp = _whole(document.get("partition")), _whole(document.get("timestamp"))
+    if type(timestamp) is str:
         timestamp = positions.parse_time(timestamp, f"{where}: timestamp")
     for name, number, least in (("partition", partition, 0), ("timestamp", timestamp, -(2**63))):
         if number is not None and (type(number) is not int or not least <= number < 2**63):
             raise InvalidInput(
                 f"{where}: {name} is {number!r}: expected a whole number{'' if least else ', 0 or greater'}"
             )
-    headers = document.get("headers") or {}
-    try:
-        listed = list(headers.items()) if isinstance(headers, dict) else [(name, value) for name, value in headers]
-        sent = [(str(name), _sent(value, where)) for name, value in listed]
-    except (TypeError, ValueError):
-        raise InvalidInput(f"{where}: headers must be an object or a list of pairs") from None
+    sent = [(name, _sent(value, where)) for name, value in _named(document.get("headers"), where)]
     key, value = _sent(document.get("key"), where), _sent(document.get("value"), where)
     if "key" not in document and "value" not in document:
         raise InvalidInput(f"{where} has neither a key nor a value")
     return Outgoing(key, value, sent, partition, timestamp)
+
+
+def _whole(value: Any) -> Any:
+    return int(value) if isinstance(value, _Number) and re.fullmatch(r"-?\d{1,20}", value) else value
+
+
+def _named(headers: Any, where: str) -> list[tuple[str, Any]]:
+    """Read headers: an object, a list of pairs, a list of objects with a key and a value, or kcat's list of names and values."""
+    if not headers or isinstance(headers, _Object):
+        pairs = headers or []
+    elif not isinstance(headers, list):
+        pairs = [None]
+    elif isinstance(headers[0], list):
+        pairs = [_pair(one) for one in headers]
+    else:  # ["a=1", "b=2"] is not one header with the name "a=1"
+        names = [None if type(name) is not str or re.search("[=:]", name) else name for name in headers[::2]]
+        pairs = [None] if len(headers) % 2 else list(zip(names, headers[1::2], strict=True))
+    if not all(pair and isinstance(pair[0], str) and not re.search("[\ud800-\udfff]", pair[0]) for pair in pairs):
+        raise InvalidInput(f'{where}: headers must be an object or a list of pairs, such as {{"trace": "abc"}}')
+    return [(str(name), value) for name, value in pairs]
+
+
+def _pair(header: Any) -> tuple[Any, Any] | None:
+    if not isinstance(header, list) or len(header) != 2:
+        return None
+    if not isinstance(header, _Object):
+        return header[0], header[1]
+    fields = dict(header)
+    return (fields.get("key", fields.get("name")), fields["value"]) if "value" in fields else None
 
 
 def _sent(value: Any, where: str) -> bytes | None:
@@ -163,9 +230,30 @@ def _sent(value: Any, where: str) -> bytes | None:
         return None
     if isinstance(value, str):
         return value.encode("utf-8", "surrogatepass")
-    if isinstance(value, dict) and value.keys() == {"base64"}:
+    if isinstance(value, _Object) and [name for name, _ in value] == ["base64"]:
         try:
-            return base64.b64decode(value["base64"], validate=True)
-        except (TypeError, ValueError):
+            return base64.b64decode(value[0][1] if type(value[0][1]) is str else "?", validate=True)
+        except ValueError:
             raise InvalidInput(f"{where}: the base64 text is not valid") from None
-    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode()
+    parts: list[str] = []
+    _write(value, parts, 1, where)
+    return "".join(parts).encode(errors="backslashreplace")  # half of a surrogate pair gets its escape back
+
+
+def _write(value: Any, parts: list[str], depth: int, where: str) -> None:
+    """Write JSON without spaces, with its numbers and its members as they were."""
+    if not isinstance(value, list):
+        parts.append(value if isinstance(value, _Number) else _STRING(value))
+        return
+    if depth > MAX_DEPTH:
+        raise _too_deep(where)
+    is_object = isinstance(value, _Object)
+    parts.append("{" if is_object else "[")
+    for index, item in enumerate(value):
+        parts.append("," * bool(index) + (f"{_STRING(item[0])}:" if is_object else ""))
+        _write(item[1] if is_object else item, parts, depth + 1, where)
+    parts.append("}" if is_object else "]")
+
+
+def _too_deep(where: str) -> InvalidInput:
+    return InvalidInput(f"{where} is nested deeper than the limit of {MAX_DEPTH} levels")

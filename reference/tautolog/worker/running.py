@@ -11,8 +11,10 @@ import threading
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 
+import attrs
 from aiokafka.errors import InvalidReplicationFactorError, KafkaError
 
+from tautolog import values
 from tautolog.core.errors import ErrorCode
 from tautolog.history.file import HistoryFile
 from tautolog.history.operations import Operations
@@ -44,6 +46,7 @@ REJOIN_SECONDS = 10.0
 async def run(options: Options, stopping: asyncio.Event, ready: Callable[[str], None]) -> None:
     """Process messages until `stopping` is set. `ready` gets one line when the group has assigned partitions to this worker."""
     check(options)
+    options = attrs.evolve(options, bootstrap=_plain_bootstrap(options))
     settings.warn(options)
     counters, unbatched = Counters(), set[str]()
     async with contextlib.AsyncExitStack() as resources:
@@ -88,6 +91,16 @@ def check(options: Options) -> None:
         if not re.fullmatch(r"\S+:\d{1,5}", address.strip()):
             raise UsageError(f"bootstrap {address!r} is not HOST:PORT")
     settings.check(options)
+    _plain_bootstrap(options)
+
+
+def _plain_bootstrap(options: Options) -> str:
+    """Return the addresses without the names of listeners, which aiokafka would take as a part of the host."""
+    try:
+        found = values.brokers(options.bootstrap, options.kafka.get("security_protocol", "PLAINTEXT"))
+    except ValueError as error:
+        raise UsageError(f"bootstrap {error}") from None
+    return ",".join(f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in found)
 
 
 async def announce(options: Options, membership: Membership, ready: Callable[[str], None]) -> None:
@@ -102,7 +115,7 @@ def open_history(options: Options, resources: contextlib.AsyncExitStack) -> Oper
     if not options.history:
         return None
     try:
-        file = resources.enter_context(HistoryFile(Path(options.history), append=True))
+        file = resources.enter_context(HistoryFile(Path(values.path(str(options.history))), append=True))
     except OSError as error:
         raise UsageError(f"the history {options.history} cannot be written: {error.strerror}") from error
     return Operations(file, name_of(), group=options.group)

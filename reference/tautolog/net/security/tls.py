@@ -19,7 +19,10 @@ from tautolog.net.security.settings import Settings, SettingsError, read_file
 _VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 _CLIENT_AUTH: Final = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
 _UNSUPPORTED: Final = ("ssl.cipher.suites", "ssl.engine.factory.class", "ssl.provider")
-_BLOCK: Final = re.compile(r"-----BEGIN ([A-Z ]+)-----([^-]+)-----END \1-----")
+_BLOCK: Final = re.compile(
+    r"-----BEGIN ([A-Z ]+)-----(?:\s*Proc-Type: ?4,ENCRYPTED\s+DEK-Info: ?([\w-]+,\w+))?([^-]+)-----END \1-----"
+)
+"""A key in OpenSSL's traditional format names its encryption in two headers."""
 
 
 def server_context(settings: Settings) -> ssl.SSLContext:
@@ -93,9 +96,9 @@ def _load_key(context: ssl.SSLContext, settings: Settings) -> bool:
         if inline:
             with _as_file(inline) as path:
                 context.load_cert_chain(path, password=password)
-        elif _pem(settings, "ssl.keystore.location"):
-            key = settings["ssl.key.location"] if _pem(settings, "ssl.key.location") else None
-            context.load_cert_chain(settings["ssl.keystore.location"], key, password)
+        elif chain := _pem(settings, "ssl.keystore.location"):
+            with _as_file(chain) as path, _as_file(_pem(settings, "ssl.key.location") or chain) as key:
+                context.load_cert_chain(path, key, password)
         else:
             return False
     except (OSError, ValueError) as error:
@@ -137,5 +140,8 @@ def _pem(settings: Settings, name: str) -> str:
     if not blocks:
         where = f"{name}={value}" if is_file else name
         raise SettingsError(f"{where}: only PEM is supported; convert JKS and PKCS12 with keytool and openssl pkcs12")
-    lines = ([f"-----BEGIN {kind}-----", *body.split(), f"-----END {kind}-----\n"] for kind, body in blocks)
-    return "".join(map("\n".join, lines))
+    lines = []
+    for kind, cipher, body in blocks:
+        headers = ["Proc-Type: 4,ENCRYPTED", f"DEK-Info: {cipher}", ""] if cipher else []
+        lines += [f"-----BEGIN {kind}-----", *headers, *body.split(), f"-----END {kind}-----"]
+    return "\n".join([*lines, ""])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from tautolog import values
 from tautolog.worker.store.base import (
     DeadLetter,
     Form,
@@ -57,7 +58,7 @@ def open_store(url: str, group: str) -> Store:
     if url == "memory:":
         return MemoryStore(group)
     if url.startswith("sqlite:///") and url != "sqlite:///":
-        return SqliteStore(group, url.removeprefix("sqlite:///"))
+        return SqliteStore(group, values.path(url.removeprefix("sqlite:///")))
     if re.match(r"rediss?(\+sentinel|\+cluster)?://", url):
         from tautolog.worker.store.redis import RedisStore  # noqa: PLC0415  # others need no Redis client
 
