@@ -16,16 +16,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from tautolog.client.scaling import Load, Policy
 from tautolog.core.ports import Chance
-from tautolog.experiments.burst_worker import HANDLER_MS
 from tautolog.experiments.charts import Curves, draw_curves
 from tautolog.experiments.cluster import three_brokers
-from tautolog.experiments.experiment import Experiment, Row, Settings
+from tautolog.experiments.experiment import HANDLER_MS, Experiment, Row, Settings
 from tautolog.sim.clients.consumer import Assigned, Consumer
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.clients.producer import Producer
 from tautolog.sim.cluster import Cluster, Topic
-from tautolog.worker.scaling import Load, Policy
 
 TOPIC: Final = "orders"
 WORKERS, LOAD, PARTITIONS = "workers", "load", "partitions"

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Final
 
+from tautolog.experiments.experiment import HANDLER_MS
 from tautolog.worker import Message, Worker
-
-HANDLER_MS: Final = 100
 
 worker = Worker("shop", concurrency=1, kafka={"heartbeat_interval_ms": 1000})
 

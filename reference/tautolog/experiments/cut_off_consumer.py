@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any, Final
 
+from tautolog.client.watchdog import Watchdog
 from tautolog.core.ports import Chance
 from tautolog.experiments.charts import Bars, draw_bars
 from tautolog.experiments.cluster import three_brokers
@@ -28,7 +29,6 @@ from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.clients.producer import Producer
 from tautolog.sim.cluster import Cluster, Topic
 from tautolog.sim.server_process import ServerProcess
-from tautolog.worker.watchdog import Watchdog
 
 CUT, REMEDY = "unreachable", "remedy"
 SESSION, HEARTBEAT = "session.timeout.ms", "heartbeat.interval.ms"

@@ -20,6 +20,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListen
 from kafka import TopicPartition
 from kafka.admin import KafkaAdminClient
 
+from tautolog.client.watchdog import Watchdog
 from tautolog.experiments import cut_off_consumer
 from tautolog.experiments.cut_off_consumer import (
     ACT_AFTER_S,
@@ -42,7 +43,6 @@ from tautolog.experiments.experiment import Row, Settings
 from tautolog.local.load.clients import PATIENT, silence_client_log
 from tautolog.local.proxy import Proxy
 from tautolog.local.served import QUICK_GROUPS, Served
-from tautolog.worker.watchdog import Watchdog
 
 LEADING, COORDINATING, THIRD = 1, 2, 3
 """The brokers, by what they do. The third one has a replica of everything."""

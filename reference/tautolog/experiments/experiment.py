@@ -19,6 +19,8 @@ Settings: TypeAlias = Mapping[str, Any]
 Row: TypeAlias = dict[str, Any]
 """One result: its settings under Kafka's names, then what was measured."""
 
+HANDLER_MS: Final = 100
+"""The time for one message in `burst`. It is here because the real worker and the simulated one must not import each other."""
 ANY = "any"
 
 

@@ -22,13 +22,13 @@ BUFFER_BYTES = 2**20
 
 
 class Address(NamedTuple):
-    """Where a broker listens."""
+    """Where a server listens."""
 
     host: str
     port: int
 
     def __str__(self) -> str:
-        return f"{self.host}:{self.port}"
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
 class UnsupportedError(AnswerError):

@@ -17,6 +17,7 @@ from functools import partial
 from aiokafka import ConsumerRebalanceListener, TopicPartition
 from aiokafka.errors import InconsistentGroupProtocolError, InvalidGroupIdError, InvalidSessionTimeoutError, KafkaError
 
+from tautolog.client.watchdog import Watchdog
 from tautolog.history.operations import Operations
 from tautolog.worker import kafka, settings
 from tautolog.worker.assigned import Assigned
@@ -39,7 +40,6 @@ from tautolog.worker.store import Store
 from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.topics import Topics
 from tautolog.worker.transactions import Transactions
-from tautolog.worker.watchdog import Watchdog
 
 log = logging.getLogger("tautolog.worker")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from tautolog.worker.scaling import ADD_ABOVE, Load, Policy, ServiceRate, hot_partitions
+from tautolog.client.scaling import ADD_ABOVE, Load, Policy, ServiceRate, hot_partitions
 
 SERVICE_RATE = 100.0
 STEP = 5.0

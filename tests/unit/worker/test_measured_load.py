@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from tautolog.worker.scaling import Load, ServiceRate, measure
+from tautolog.client.scaling import Load, ServiceRate
+from tautolog.worker.load import measure
 from tautolog.worker.store import WorkerStatus
 
 

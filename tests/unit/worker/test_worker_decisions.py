@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from tautolog.client.watchdog import Watchdog
 from tautolog.worker import Reject, Retry
 from tautolog.worker.retries import RetryPolicy, Run
-from tautolog.worker.watchdog import Watchdog
 
 POLICY = RetryPolicy(retries=5, first_delay=1.0, longest_delay=10.0)
 

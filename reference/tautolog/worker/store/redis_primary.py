@@ -10,7 +10,7 @@ import asyncio
 import re
 from abc import ABC, abstractmethod
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import Any
 from urllib.parse import SplitResult, parse_qsl, urlencode, urlsplit
 
 from redis import exceptions
@@ -19,6 +19,7 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 from redis.crc import key_slot
 
+from tautolog.worker.connection import Address
 from tautolog.worker.store.base import StoreError, StoreUnavailable, without_login
 from tautolog.worker.store.redis_errors import BROKEN, PASSING, code_of, described
 
@@ -33,16 +34,6 @@ FORMS = {
     "sentinel": "redis+sentinel://HOST:PORT,HOST:PORT/SERVICE/DB",
     "cluster": "redis+cluster://HOST:PORT,HOST:PORT",
 }
-
-
-class Address(NamedTuple):
-    """The address of a server."""
-
-    host: str
-    port: int
-
-    def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
 def primary_of(url: str, prefix: str) -> Primary:

@@ -15,8 +15,6 @@ from typing import NamedTuple
 
 from attrs import define, field
 
-from tautolog.worker.store import WorkerStatus
-
 ADD_ABOVE, REMOVE_BELOW = 0.9, 0.7
 """A worker is added above the first share of the service rate, and removed only if the others stay below the second share."""
 LEAST_GAIN = 0.1
@@ -94,29 +92,6 @@ class Policy:
         overload = {workers: _overload(demands, workers, capacity) for workers in range(self.least, useful + 1)}
         least = min(overload.values())
         return next(workers for workers, left in overload.items() if left <= least + LEAST_GAIN * capacity)
-
-
-def measure(reads: Sequence[Sequence[WorkerStatus]], service_rate: ServiceRate) -> dict[str, Load] | None:
-    """Compute the load of each partition from the reports of a group, and update the service rate.
-
-    Return None if the workers or their partitions changed, as in a rebalance, or if there are no measurements yet.
-    """
-    first, last = ({report.worker: report for report in read} for read in (reads[0], reads[-1]))
-    owned = [sorted((report.worker, name) for report in read for name in report.lag) for read in reads]
-    partitions = {name for _, name in owned[0]}
-    if not partitions or len(partitions) < len(owned[0]) or any(each != owned[0] for each in owned):
-        return None
-    loads = {}
-    for worker, report in last.items():
-        seconds = report.uptime - first[worker].uptime if worker in first else 0.0
-        if seconds <= 0:
-            return None
-        busy = sum(one.busy for read in reads for one in read if one.worker == worker) / len(reads)
-        behind = any(report.lag.values()) and any(first[worker].lag.values())
-        service_rate.observe((report.finished - first[worker].finished) / seconds, busy, behind=behind)
-        for name, lag in report.lag.items():
-            loads[name] = Load((report.ends[name] - first[worker].ends[name]) / seconds, lag)
-    return loads
 
 
 def hot_partitions(loads: Mapping[str, Load], service_rate: float | None) -> list[str]:
