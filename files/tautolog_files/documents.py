@@ -16,8 +16,10 @@ MAX_DEPTH = 100
 """Levels of nesting. The code that handles a value recurses, so this is well below Python's limit."""
 
 _TOO_DEEP = f"it is nested deeper than the limit of {MAX_DEPTH} levels"
+_TOO_LARGE = "its values need more memory than this process may use"
 _KEY = r"""(?:[\w-]++|"[^"\n]*+"|'[^'\n]*+')"""
-_LONG_KEY = re.compile(rf"(?:^|[\[{{,])[ \t]*+(?:{_KEY}[ \t]*+\.[ \t]*+){{{MAX_DEPTH + 1}}}", re.MULTILINE)
+_LONG_TOO_LARGE = "its values need more memory than this process may use"
+_KEY = re.compile(rf"(?:^|[\[{{,])[ \t]*+(?:{_KEY}[ \t]*+\.[ \t]*+){{{MAX_DEPTH + 1}}}", re.MULTILINE)
 
 
 def parse_json(text: str, name: str = "", line: int = 1, **options: Any) -> Any:
@@ -34,6 +36,8 @@ def parse_json(text: str, name: str = "", line: int = 1, **options: Any) -> Any:
         raise UnreadableError(name, cause, line + error.lineno - 1) from None
     except RecursionError:
         raise UnreadableError(name, _TOO_DEEP, line) from None
+    except MemoryError:
+        raise UnreadableError(name, _TOO_LARGE, line) from None
     except ValueError as error:  # Python limits the digits of an integer
         raise UnreadableError(name, str(error).partition(";")[0], line) from None
     if len(text) > 2 * MAX_DEPTH and text.count("[") + text.count("{") > MAX_DEPTH and _too_deep(value):
@@ -49,6 +53,8 @@ def parse_toml(text: str, name: str = "") -> dict[str, Any]:
         value = tomllib.loads(text)
     except RecursionError:
         raise UnreadableError(name, _TOO_DEEP) from None
+    except MemoryError:
+        raise UnreadableError(name, _TOO_LARGE) from None
     except ValueError as error:
         raise UnreadableError(name, f"not valid TOML: {error}") from None
     if _too_deep(value):

@@ -10,7 +10,7 @@ from tautolog_checkers.history.problems import LOOK, HistoryError, Problems, sho
 LINE = re.compile(r"\[\s*(\d{1,18})\s*\]\s*(call|return)\b\s*(.*)\Z")
 CALL = re.compile(r"(\w++)(?:\s*+\(\s*+(-?\w*+)\s*+\)|\s++(-?\w++))?\Z")
 RESULT = re.compile(r"-?\w*\Z")
-OBJECT = re.compile(r"^[ \t]*+#[ \t]*+@object\b:?(.*)", re.IGNORECASE | re.MULTILINE)
+OBJECT = re.compile(r"#[ \t]*+@(?i:object)\b:?(.*)")
 FUNCTIONS = {
     "queue": dict.fromkeys(("add", "enq", "enqueue", "push", "offer"), "enqueue")
     | dict.fromkeys(("remove", "deq", "dequeue", "pop", "poll"), "dequeue"),
@@ -60,15 +60,16 @@ def read_polylin(data: bytes, problems: Problems) -> History:
         called = pending.pop(process, None)
         if called is None:
             problems.report(line, f"a call by process {process} before its return", stripped)
-        elif not RESULT.match(rest):
+        elif rest and not RESULT.match(rest):
             problems.report(line, "one value after return", rest)
         elif called.f not in TAKES and rest.lower() not in DONE and _value(rest) != called.value:
             problems.report(line, f"no result of {called.f}, or true", rest)
         else:
             events.append(Event(len(events), process, OK, called.f, _value(rest), None, None, line))
     added = {event.value for event in events if event.type == INVOKE}
+    empty = {value for value in {event.value for event in events} - added if str(value).lower() in EMPTY}
     for event in events:
-        if event.value not in added and str(event.value).lower() in EMPTY:
+        if event.value in empty:
             event.value = None
     history = History(events, problems, "polylin")
     history.model = kind

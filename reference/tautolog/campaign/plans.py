@@ -30,6 +30,7 @@ KNOWN_BUGS: Final = Path(__file__).with_name("known_bugs")
 """The folder with the plans of known bugs. The name of each file is the protection that the plan switches off."""
 SETTINGS: Final = ("fsync", "constant", "tautolog", "configs", "models", "members", "checksums")
 WORKLOAD: Final = ("profile", "brokers", "seconds", "clients")
+MOST_BROKERS: Final = 99
 MODELS: Final = ("quorum", "replication-elr", "groups")
 """The models that a plan can name."""
 MEMBER_OPTIONS: Final = {"instance_id": (str, NoneType), "session_timeout_ms": (int,), "max_poll_interval_ms": (int,)}
@@ -76,6 +77,8 @@ def run_plan(plan: Plan, watch: Watch | None = None) -> Result:
     for name in ("brokers", "seconds"):
         if type(work.get(name)) is not int or work[name] < 1:
             raise PlanError(f"has a workload with a wrong {name!r}: {work.get(name)}")
+    if work["brokers"] > MOST_BROKERS:
+        raise PlanError(f"has a workload with {work['brokers']} brokers, but the limit is {MOST_BROKERS}")
     if not isinstance(work.get("clients"), list) or any(type(name) is not str for name in work["clients"]):
         raise PlanError("has a workload without a list of 'clients'")
     profile = attrs.evolve(PROFILES[work["profile"]], brokers=work["brokers"], seconds=work["seconds"])

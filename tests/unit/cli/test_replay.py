@@ -124,6 +124,11 @@ def test_wrong_plan_is_refused_in_one_sentence(change, problem, violated, run):
     assert "\n" not in refused.message
 
 
+def test_plan_with_too_many_brokers_is_refused(violated, run):
+    refused = run(violated.as_json() | {"workload": {**violated.workload, "brokers": 100}}).exception
+    assert "100 brokers, but the limit is 99" in refused.message
+
+
 def test_cut_file_is_refused(violated, run):
     refused = run(violated.text()[:200]).exception
     assert isinstance(refused, Usage)
