@@ -135,7 +135,7 @@ def compile_all(wanted: list[list[list[int]]]) -> None:
 def _known(key: int, version: int) -> schema.Api:
     name = NAMES.get(key)
     if name is None:
-        raise ProtocolError(f"API key {key} does not exist in Kafka")
+        raise ProtocolError(f"API key {key} is not served")
     api = schema.load(name)
     served = api.request.versions
     if version not in served:

@@ -182,7 +182,8 @@ class TestNull:
 
 class TestRefusals:
     def test_unknown_keys_and_versions(self):
-        assert refusal(header(999, 0)) == "API key 999 does not exist in Kafka"
+        assert refusal(header(999, 0)) == "API key 999 is not served"
+        assert refusal(header(38, 3)) == "API key 38 is not served", "Kafka has this key: CreateDelegationToken"
         assert refusal(header(0, 2)) == "Produce version 2 is outside 3-13"
         assert refusal(header(1, -1)) == "Fetch version -1 is outside 4-18"
 

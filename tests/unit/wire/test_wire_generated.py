@@ -1,11 +1,13 @@
 """The generated classes are up to date, and the schemas are those of Apache Kafka 4.4.0."""
 
+import pkgutil
 from importlib import import_module
 from pathlib import Path
 
 import pytest
 from tools import messages as generate
 
+import tautolog.core.api
 import tautolog.core.messages
 from tautolog.core.messages import api_keys
 from tautolog.wire import codec, schema
@@ -20,18 +22,18 @@ JoinGroup 0-9, Heartbeat 0-4, LeaveGroup 0-5, SyncGroup 0-5, DescribeGroups 0-6,
 ApiVersions 0-5, CreateTopics 2-7, DeleteTopics 1-6, DeleteRecords 0-2, InitProducerId 0-6, OffsetForLeaderEpoch 2-4,
 AddPartitionsToTxn 0-5, AddOffsetsToTxn 0-4, EndTxn 0-5, WriteTxnMarkers 1-2, TxnOffsetCommit 0-6, DescribeAcls 1-3,
 CreateAcls 1-3, DeleteAcls 1-3, DescribeConfigs 1-4, AlterConfigs 0-2, AlterReplicaLogDirs 1-2, DescribeLogDirs 1-5,
-SaslAuthenticate 0-2, CreatePartitions 0-3, CreateDelegationToken 1-3, RenewDelegationToken 1-2, ExpireDelegationToken 1-2,
-DescribeDelegationToken 1-3, DeleteGroups 0-3, ElectLeaders 0-2, IncrementalAlterConfigs 0-1, AlterPartitionReassignments 0-1,
+SaslAuthenticate 0-2, CreatePartitions 0-3,
+DeleteGroups 0-3, ElectLeaders 0-2, IncrementalAlterConfigs 0-1, AlterPartitionReassignments 0-1,
 ListPartitionReassignments 0-0, OffsetDelete 0-0, DescribeClientQuotas 0-1, AlterClientQuotas 0-1,
 DescribeUserScramCredentials 0-0, AlterUserScramCredentials 0-0, DescribeQuorum 0-2, UpdateFeatures 0-2, DescribeCluster 0-2,
 DescribeProducers 0-0, UnregisterBroker 0-0, DescribeTransactions 0-0, ListTransactions 0-2, ConsumerGroupHeartbeat 0-1,
-ConsumerGroupDescribe 0-1, GetTelemetrySubscriptions 0-0, PushTelemetry 0-0, ListConfigResources 0-1,
+ConsumerGroupDescribe 0-1, ListConfigResources 0-1,
 DescribeTopicPartitions 0-0, ShareGroupHeartbeat 1-1, ShareGroupDescribe 1-1, ShareFetch 1-2, ShareAcknowledge 1-2,
 AddRaftVoter 0-1, RemoveRaftVoter 0-0, InitializeShareGroupState 0-0, ReadShareGroupState 0-0, DeleteShareGroupState 0-0,
 WriteShareGroupState 0-1, ReadShareGroupStateSummary 0-1, StreamsGroupHeartbeat 0-1, StreamsGroupDescribe 0-1,
 DescribeShareGroupOffsets 0-1, AlterShareGroupOffsets 0-0, DeleteShareGroupOffsets 0-0, Vote 0-2, BeginQuorumEpoch 0-1,
 EndQuorumEpoch 0-1, AlterPartition 2-3, Envelope 0-0, FetchSnapshot 0-1, BrokerRegistration 0-4, BrokerHeartbeat 0-2,
-AllocateProducerIds 0-0, ControllerRegistration 0-0, AssignReplicasToDirs 0-0, UpdateRaftVoter 0-0,
+AllocateProducerIds 0-0,
 StreamsGroupTopologyDescriptionUpdate 0-0, UnregisterController 0-0
 """
 
@@ -58,7 +60,11 @@ def test_api_key_table_matches_the_schemas():
     assert {key: name for name in schema.names() for key in [schema.load(name).key]} == api_keys.NAMES
     written = (FOLDER / "api_keys.py").read_text(encoding="utf-8")
     assert written == generate.render_keys([*map(schema.load, schema.names())]), "run: python -m tools.messages"
-    assert list(api_keys.NAMES) == [0, 1, 2, 3, *range(8, 95)]
+
+
+def test_only_served_apis_have_a_schema():
+    handlers = {module.name for module in pkgutil.iter_modules(tautolog.core.api.__path__)}
+    assert set(schema.names()) - handlers == {"envelope"}, "the server opens envelopes itself"
 
 
 def test_names_and_versions_match_kafka():

@@ -10,6 +10,8 @@ from tautolog.wire import codec, schema
 
 TRAILING = "no field explains"
 """In the note of requests with bytes after the last field: librdkafka sends some in Metadata 13 and AlterUserScramCredentials."""
+NOT_SERVED = {38, 39, 40, 41, 70, 71, 72, 73, 82}
+"""Delegation tokens, client telemetry, ControllerRegistration, AssignReplicasToDirs and UpdateRaftVoter."""
 
 
 def known(pair):
@@ -55,7 +57,7 @@ def hold(pairs):
 
 
 def check(pairs):
-    refused, shorter = hold(pairs)
+    refused, shorter = hold([pair for pair in pairs if pair.key not in NOT_SERVED])
     for pair in refused:
         unstable = (pair.key, pair.version) == (22, 6)  # sent as version 5 with another number on it
         assert not known(pair) or "truncated" in pair.note or unstable, pair
@@ -66,7 +68,7 @@ def check(pairs):
 
 def test_committed_frames():
     pairs = wire_frames.read()
-    assert len({(pair.key, pair.version) for pair in pairs if known(pair)}) >= 300
+    assert len({(pair.key, pair.version) for pair in pairs if known(pair)}) >= 288
     check(pairs)
 
 

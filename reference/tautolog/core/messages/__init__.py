@@ -1,4 +1,4 @@
-"""Kafka's requests and responses as typed classes with Kafka's names, one module for each API key.
+"""Kafka's requests and responses as typed classes with Kafka's names, one module for each API that a node serves.
 
 `api_keys` has the key and the versions of each API. No other module spells out a key.
 

@@ -36,10 +36,6 @@ ALTER_REPLICA_LOG_DIRS: Final = 34
 DESCRIBE_LOG_DIRS: Final = 35
 SASL_AUTHENTICATE: Final = 36
 CREATE_PARTITIONS: Final = 37
-CREATE_DELEGATION_TOKEN: Final = 38
-RENEW_DELEGATION_TOKEN: Final = 39
-EXPIRE_DELEGATION_TOKEN: Final = 40
-DESCRIBE_DELEGATION_TOKEN: Final = 41
 DELETE_GROUPS: Final = 42
 ELECT_LEADERS: Final = 43
 INCREMENTAL_ALTER_CONFIGS: Final = 44
@@ -68,10 +64,6 @@ LIST_TRANSACTIONS: Final = 66
 ALLOCATE_PRODUCER_IDS: Final = 67
 CONSUMER_GROUP_HEARTBEAT: Final = 68
 CONSUMER_GROUP_DESCRIBE: Final = 69
-CONTROLLER_REGISTRATION: Final = 70
-GET_TELEMETRY_SUBSCRIPTIONS: Final = 71
-PUSH_TELEMETRY: Final = 72
-ASSIGN_REPLICAS_TO_DIRS: Final = 73
 LIST_CONFIG_RESOURCES: Final = 74
 DESCRIBE_TOPIC_PARTITIONS: Final = 75
 SHARE_GROUP_HEARTBEAT: Final = 76
@@ -80,7 +72,6 @@ SHARE_FETCH: Final = 78
 SHARE_ACKNOWLEDGE: Final = 79
 ADD_RAFT_VOTER: Final = 80
 REMOVE_RAFT_VOTER: Final = 81
-UPDATE_RAFT_VOTER: Final = 82
 INITIALIZE_SHARE_GROUP_STATE: Final = 83
 READ_SHARE_GROUP_STATE: Final = 84
 WRITE_SHARE_GROUP_STATE: Final = 85
@@ -129,10 +120,6 @@ NAMES: Final[dict[int, str]] = {
     DESCRIBE_LOG_DIRS: "describe_log_dirs",
     SASL_AUTHENTICATE: "sasl_authenticate",
     CREATE_PARTITIONS: "create_partitions",
-    CREATE_DELEGATION_TOKEN: "create_delegation_token",
-    RENEW_DELEGATION_TOKEN: "renew_delegation_token",
-    EXPIRE_DELEGATION_TOKEN: "expire_delegation_token",
-    DESCRIBE_DELEGATION_TOKEN: "describe_delegation_token",
     DELETE_GROUPS: "delete_groups",
     ELECT_LEADERS: "elect_leaders",
     INCREMENTAL_ALTER_CONFIGS: "incremental_alter_configs",
@@ -161,10 +148,6 @@ NAMES: Final[dict[int, str]] = {
     ALLOCATE_PRODUCER_IDS: "allocate_producer_ids",
     CONSUMER_GROUP_HEARTBEAT: "consumer_group_heartbeat",
     CONSUMER_GROUP_DESCRIBE: "consumer_group_describe",
-    CONTROLLER_REGISTRATION: "controller_registration",
-    GET_TELEMETRY_SUBSCRIPTIONS: "get_telemetry_subscriptions",
-    PUSH_TELEMETRY: "push_telemetry",
-    ASSIGN_REPLICAS_TO_DIRS: "assign_replicas_to_dirs",
     LIST_CONFIG_RESOURCES: "list_config_resources",
     DESCRIBE_TOPIC_PARTITIONS: "describe_topic_partitions",
     SHARE_GROUP_HEARTBEAT: "share_group_heartbeat",
@@ -173,7 +156,6 @@ NAMES: Final[dict[int, str]] = {
     SHARE_ACKNOWLEDGE: "share_acknowledge",
     ADD_RAFT_VOTER: "add_raft_voter",
     REMOVE_RAFT_VOTER: "remove_raft_voter",
-    UPDATE_RAFT_VOTER: "update_raft_voter",
     INITIALIZE_SHARE_GROUP_STATE: "initialize_share_group_state",
     READ_SHARE_GROUP_STATE: "read_share_group_state",
     WRITE_SHARE_GROUP_STATE: "write_share_group_state",
@@ -224,10 +206,6 @@ VERSIONS: Final[dict[int, tuple[int, int]]] = {
     DESCRIBE_LOG_DIRS: (1, 5),
     SASL_AUTHENTICATE: (0, 2),
     CREATE_PARTITIONS: (0, 3),
-    CREATE_DELEGATION_TOKEN: (1, 3),
-    RENEW_DELEGATION_TOKEN: (1, 2),
-    EXPIRE_DELEGATION_TOKEN: (1, 2),
-    DESCRIBE_DELEGATION_TOKEN: (1, 3),
     DELETE_GROUPS: (0, 3),
     ELECT_LEADERS: (0, 2),
     INCREMENTAL_ALTER_CONFIGS: (0, 1),
@@ -256,10 +234,6 @@ VERSIONS: Final[dict[int, tuple[int, int]]] = {
     ALLOCATE_PRODUCER_IDS: (0, 0),
     CONSUMER_GROUP_HEARTBEAT: (0, 1),
     CONSUMER_GROUP_DESCRIBE: (0, 1),
-    CONTROLLER_REGISTRATION: (0, 0),
-    GET_TELEMETRY_SUBSCRIPTIONS: (0, 0),
-    PUSH_TELEMETRY: (0, 0),
-    ASSIGN_REPLICAS_TO_DIRS: (0, 0),
     LIST_CONFIG_RESOURCES: (0, 1),
     DESCRIBE_TOPIC_PARTITIONS: (0, 0),
     SHARE_GROUP_HEARTBEAT: (1, 1),
@@ -268,7 +242,6 @@ VERSIONS: Final[dict[int, tuple[int, int]]] = {
     SHARE_ACKNOWLEDGE: (1, 2),
     ADD_RAFT_VOTER: (0, 1),
     REMOVE_RAFT_VOTER: (0, 0),
-    UPDATE_RAFT_VOTER: (0, 0),
     INITIALIZE_SHARE_GROUP_STATE: (0, 0),
     READ_SHARE_GROUP_STATE: (0, 0),
     WRITE_SHARE_GROUP_STATE: (0, 1),
