@@ -1,8 +1,7 @@
 """Write `tautolog/core/messages/` from the schema texts: `python -m tools.messages`.
 
-The generated classes are committed, so that readers and the type checker can see them. A test checks that they are up to date. They
-are plain classes with slots, because an attrs class takes 0.7 ms to import. With two hundred classes, this would be most of a
-broker's start (docs/decisions/0004-generated-messages.md).
+The generated classes are committed, so that readers and the type checker can see them. A test checks that they are up to date. A
+class only lists its fields. `tautolog.core.messages._base` makes the slots and the constructor from them.
 """
 
 from __future__ import annotations
@@ -38,12 +37,12 @@ def annotation(field: schema.Field) -> str:
     return f"{kind} | None" if field.nullable != schema.NEVER else kind
 
 
-def default(field: schema.Field) -> str | None:
-    """The default value as an expression, or None if each object needs a new one."""
+def default(field: schema.Field) -> str:
+    """The default value as an expression. It is `NEW` if each object needs a new one."""
     if field.default == "null":
         return "None"
     if field.array or field.is_struct:
-        return None
+        return "NEW"
     if field.default is None:
         return ZEROS.get(field.type, "0")
     if field.type == "bool":
@@ -53,24 +52,8 @@ def default(field: schema.Field) -> str | None:
 
 def render_class(name: str, fields: tuple[schema.Field, ...], doc: str) -> list[str]:
     """The source lines of one class."""
-    slots = ", ".join(f'"{f.name}"' for f in fields) + ("," if len(fields) == 1 else "")
-    lines = [f"class {name}(Message):", f'    """{doc}"""', "", f"    __slots__ = ({slots})", ""]
-    lines.append("    def __init__(")
-    lines.append("        self,")
-    body: list[str] = []
-    for f in fields:
-        value = default(f)
-        if value is not None:
-            lines.append(f"        {f.name}: {annotation(f)} = {value},")
-            body.append(f"        self.{f.name} = {f.name}")
-        else:
-            fresh = "[]" if f.array else f"{f.type}()"
-            lines.append(f"        {f.name}: {annotation(f)} = NEW,")
-            declared = annotation(f)
-            body.append(f"        self.{f.name}: {declared} = {fresh} if {f.name} is NEW else {f.name}")
-    lines.append("    ) -> None:")
-    lines += body or ["        pass"]
-    return lines
+    declared = [f"    {field.name}: {annotation(field)} = {default(field)}" for field in fields]
+    return [f"class {name}(Message):", f'    """{doc}"""', "", *declared]
 
 
 def render(api: schema.Api) -> str:

@@ -10,6 +10,7 @@ from tools import messages as generate
 import tautolog.core.api
 import tautolog.core.messages
 from tautolog.core.messages import api_keys
+from tautolog.core.messages.fetch import FetchRequest, ReplicaState
 from tautolog.wire import codec, schema
 
 FOLDER = Path(tautolog.core.messages.__file__).parent
@@ -54,6 +55,20 @@ def test_class_names_are_unique_within_an_api():
         api = schema.load(name)
         request, response = generate.structures(api.request), generate.structures(api.response)
         assert not request.keys() & response.keys(), name
+
+
+def test_messages_share_no_default_list_or_structure():
+    first, second = FetchRequest(), FetchRequest()
+    assert (first.topics, first.replica_state, first.max_bytes) == ([], ReplicaState(-1, -1), 2**31 - 1)
+    assert first.topics is not second.topics
+    assert first.replica_state is not second.replica_state
+
+
+def test_a_message_has_only_its_fields():
+    with pytest.raises(TypeError, match=r"FetchRequest\.__init__.*'topic'"):
+        FetchRequest(topic=[])
+    with pytest.raises(AttributeError):
+        FetchRequest().topic = []
 
 
 def test_api_key_table_matches_the_schemas():

@@ -8,80 +8,39 @@ from tautolog.core.messages._base import NEW, ZERO_UUID, Message
 class PartitionData(Message):
     """Part of DeleteShareGroupStateRequest."""
 
-    __slots__ = ("partition",)
-
-    def __init__(
-        self,
-        partition: int = 0,
-    ) -> None:
-        self.partition = partition
+    partition: int = 0
 
 
 class DeleteStateData(Message):
     """Part of DeleteShareGroupStateRequest."""
 
-    __slots__ = ("topic_id", "partitions")
-
-    def __init__(
-        self,
-        topic_id: bytes = ZERO_UUID,
-        partitions: list[PartitionData] = NEW,
-    ) -> None:
-        self.topic_id = topic_id
-        self.partitions: list[PartitionData] = [] if partitions is NEW else partitions
+    topic_id: bytes = ZERO_UUID
+    partitions: list[PartitionData] = NEW
 
 
 class DeleteShareGroupStateRequest(Message):
     """Key 86, versions 0-0."""
 
-    __slots__ = ("group_id", "topics")
-
-    def __init__(
-        self,
-        group_id: str = "",
-        topics: list[DeleteStateData] = NEW,
-    ) -> None:
-        self.group_id = group_id
-        self.topics: list[DeleteStateData] = [] if topics is NEW else topics
+    group_id: str = ""
+    topics: list[DeleteStateData] = NEW
 
 
 class PartitionResult(Message):
     """Part of DeleteShareGroupStateResponse."""
 
-    __slots__ = ("partition", "error_code", "error_message")
-
-    def __init__(
-        self,
-        partition: int = 0,
-        error_code: int = 0,
-        error_message: str | None = None,
-    ) -> None:
-        self.partition = partition
-        self.error_code = error_code
-        self.error_message = error_message
+    partition: int = 0
+    error_code: int = 0
+    error_message: str | None = None
 
 
 class DeleteStateResult(Message):
     """Part of DeleteShareGroupStateResponse."""
 
-    __slots__ = ("topic_id", "partitions")
-
-    def __init__(
-        self,
-        topic_id: bytes = ZERO_UUID,
-        partitions: list[PartitionResult] = NEW,
-    ) -> None:
-        self.topic_id = topic_id
-        self.partitions: list[PartitionResult] = [] if partitions is NEW else partitions
+    topic_id: bytes = ZERO_UUID
+    partitions: list[PartitionResult] = NEW
 
 
 class DeleteShareGroupStateResponse(Message):
     """Key 86, versions 0-0."""
 
-    __slots__ = ("results",)
-
-    def __init__(
-        self,
-        results: list[DeleteStateResult] = NEW,
-    ) -> None:
-        self.results: list[DeleteStateResult] = [] if results is NEW else results
+    results: list[DeleteStateResult] = NEW

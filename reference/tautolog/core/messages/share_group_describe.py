@@ -8,106 +8,52 @@ from tautolog.core.messages._base import NEW, ZERO_UUID, Message
 class ShareGroupDescribeRequest(Message):
     """Key 77, versions 1-1."""
 
-    __slots__ = ("group_ids", "include_authorized_operations")
-
-    def __init__(
-        self,
-        group_ids: list[str] = NEW,
-        include_authorized_operations: bool = False,
-    ) -> None:
-        self.group_ids: list[str] = [] if group_ids is NEW else group_ids
-        self.include_authorized_operations = include_authorized_operations
+    group_ids: list[str] = NEW
+    include_authorized_operations: bool = False
 
 
 class TopicPartitions(Message):
     """Part of ShareGroupDescribeResponse."""
 
-    __slots__ = ("topic_id", "topic_name", "partitions")
-
-    def __init__(
-        self,
-        topic_id: bytes = ZERO_UUID,
-        topic_name: str = "",
-        partitions: list[int] = NEW,
-    ) -> None:
-        self.topic_id = topic_id
-        self.topic_name = topic_name
-        self.partitions: list[int] = [] if partitions is NEW else partitions
+    topic_id: bytes = ZERO_UUID
+    topic_name: str = ""
+    partitions: list[int] = NEW
 
 
 class Assignment(Message):
     """Part of ShareGroupDescribeResponse."""
 
-    __slots__ = ("topic_partitions",)
-
-    def __init__(
-        self,
-        topic_partitions: list[TopicPartitions] = NEW,
-    ) -> None:
-        self.topic_partitions: list[TopicPartitions] = [] if topic_partitions is NEW else topic_partitions
+    topic_partitions: list[TopicPartitions] = NEW
 
 
 class Member(Message):
     """Part of ShareGroupDescribeResponse."""
 
-    __slots__ = ("member_id", "rack_id", "member_epoch", "client_id", "client_host", "subscribed_topic_names", "assignment")
-
-    def __init__(
-        self,
-        member_id: str = "",
-        rack_id: str | None = None,
-        member_epoch: int = 0,
-        client_id: str = "",
-        client_host: str = "",
-        subscribed_topic_names: list[str] = NEW,
-        assignment: Assignment = NEW,
-    ) -> None:
-        self.member_id = member_id
-        self.rack_id = rack_id
-        self.member_epoch = member_epoch
-        self.client_id = client_id
-        self.client_host = client_host
-        self.subscribed_topic_names: list[str] = [] if subscribed_topic_names is NEW else subscribed_topic_names
-        self.assignment: Assignment = Assignment() if assignment is NEW else assignment
+    member_id: str = ""
+    rack_id: str | None = None
+    member_epoch: int = 0
+    client_id: str = ""
+    client_host: str = ""
+    subscribed_topic_names: list[str] = NEW
+    assignment: Assignment = NEW
 
 
 class DescribedGroup(Message):
     """Part of ShareGroupDescribeResponse."""
 
-    __slots__ = ("error_code", "error_message", "group_id", "group_state", "group_epoch", "assignment_epoch", "assignor_name", "members", "authorized_operations")
-
-    def __init__(
-        self,
-        error_code: int = 0,
-        error_message: str | None = None,
-        group_id: str = "",
-        group_state: str = "",
-        group_epoch: int = 0,
-        assignment_epoch: int = 0,
-        assignor_name: str = "",
-        members: list[Member] = NEW,
-        authorized_operations: int = -2147483648,
-    ) -> None:
-        self.error_code = error_code
-        self.error_message = error_message
-        self.group_id = group_id
-        self.group_state = group_state
-        self.group_epoch = group_epoch
-        self.assignment_epoch = assignment_epoch
-        self.assignor_name = assignor_name
-        self.members: list[Member] = [] if members is NEW else members
-        self.authorized_operations = authorized_operations
+    error_code: int = 0
+    error_message: str | None = None
+    group_id: str = ""
+    group_state: str = ""
+    group_epoch: int = 0
+    assignment_epoch: int = 0
+    assignor_name: str = ""
+    members: list[Member] = NEW
+    authorized_operations: int = -2147483648
 
 
 class ShareGroupDescribeResponse(Message):
     """Key 77, versions 1-1."""
 
-    __slots__ = ("throttle_time_ms", "groups")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        groups: list[DescribedGroup] = NEW,
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.groups: list[DescribedGroup] = [] if groups is NEW else groups
+    throttle_time_ms: int = 0
+    groups: list[DescribedGroup] = NEW

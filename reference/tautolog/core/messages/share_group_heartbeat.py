@@ -8,68 +8,33 @@ from tautolog.core.messages._base import NEW, ZERO_UUID, Message
 class ShareGroupHeartbeatRequest(Message):
     """Key 76, versions 1-1."""
 
-    __slots__ = ("group_id", "member_id", "member_epoch", "rack_id", "subscribed_topic_names")
-
-    def __init__(
-        self,
-        group_id: str = "",
-        member_id: str = "",
-        member_epoch: int = 0,
-        rack_id: str | None = None,
-        subscribed_topic_names: list[str] | None = None,
-    ) -> None:
-        self.group_id = group_id
-        self.member_id = member_id
-        self.member_epoch = member_epoch
-        self.rack_id = rack_id
-        self.subscribed_topic_names = subscribed_topic_names
+    group_id: str = ""
+    member_id: str = ""
+    member_epoch: int = 0
+    rack_id: str | None = None
+    subscribed_topic_names: list[str] | None = None
 
 
 class TopicPartitions(Message):
     """Part of ShareGroupHeartbeatResponse."""
 
-    __slots__ = ("topic_id", "partitions")
-
-    def __init__(
-        self,
-        topic_id: bytes = ZERO_UUID,
-        partitions: list[int] = NEW,
-    ) -> None:
-        self.topic_id = topic_id
-        self.partitions: list[int] = [] if partitions is NEW else partitions
+    topic_id: bytes = ZERO_UUID
+    partitions: list[int] = NEW
 
 
 class Assignment(Message):
     """Part of ShareGroupHeartbeatResponse."""
 
-    __slots__ = ("topic_partitions",)
-
-    def __init__(
-        self,
-        topic_partitions: list[TopicPartitions] = NEW,
-    ) -> None:
-        self.topic_partitions: list[TopicPartitions] = [] if topic_partitions is NEW else topic_partitions
+    topic_partitions: list[TopicPartitions] = NEW
 
 
 class ShareGroupHeartbeatResponse(Message):
     """Key 76, versions 1-1."""
 
-    __slots__ = ("throttle_time_ms", "error_code", "error_message", "member_id", "member_epoch", "heartbeat_interval_ms", "assignment")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        error_code: int = 0,
-        error_message: str | None = None,
-        member_id: str | None = None,
-        member_epoch: int = 0,
-        heartbeat_interval_ms: int = 0,
-        assignment: Assignment | None = None,
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.error_code = error_code
-        self.error_message = error_message
-        self.member_id = member_id
-        self.member_epoch = member_epoch
-        self.heartbeat_interval_ms = heartbeat_interval_ms
-        self.assignment = assignment
+    throttle_time_ms: int = 0
+    error_code: int = 0
+    error_message: str | None = None
+    member_id: str | None = None
+    member_epoch: int = 0
+    heartbeat_interval_ms: int = 0
+    assignment: Assignment | None = None

@@ -165,4 +165,4 @@ def add_result(answer: Any, part: Any, shape: Shape, refusal: Refusal) -> None:
 
 @cache
 def _item_type(message: Any, field: str) -> Any:
-    return get_args(get_type_hints(message.__init__)[field])[0]
+    return get_args(get_type_hints(message)[field])[0]
