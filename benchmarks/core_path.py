@@ -10,13 +10,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from tests.support.stepper import Stepper
+
 from benchmarks.framework import CommandLine, Row, Table, calls_a_second, profile
 from tautolog.core.broker import Broker
 from tautolog.core.messages import api_keys
 from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.node import Peer, Reply, Request, Synced
+from tautolog.core.node import Peer, Reply, Request
 from tautolog.core.ports import Instant, StorageError
 from tautolog.core.records.record import Record, build
 from tautolog.sim.choices import SeededStream
@@ -75,27 +77,25 @@ class Memory:
     def sync_all(self):
         pass
 
+    def dirty_in(self, _folder):
+        """In memory, everything is durable at once. So no sync ever begins."""
+        return False
+
+    dirty_outside = begin_sync = dirty_in
+
 
 def broker(partitions: int) -> Broker:
     """A broker that is ready, and leads the partitions of the topic `orders`."""
-    made = Broker(Memory(), SeededStream(0, "broker"), cluster_id="benchmark-of-the-core-")
-    made.start(NOW)
-    settle(made)
+    disk = Memory()
+    made = Broker(disk, SeededStream(0, "broker"), cluster_id="benchmark-of-the-core-")
+    stepper = Stepper(made, disk, lambda: NOW)
+    stepper.step(made.start)
+    stepper.settle()
     body = CreateTopicsRequest([CreatableTopic("orders", partitions, -1, [], [])], 30_000)
-    made.receive(NOW, PEER, Request(api_keys.CREATE_TOPICS, 7, "benchmark", body, 0))
-    settle(made)
+    stepper.step(made.receive, PEER, Request(api_keys.CREATE_TOPICS, 7, "benchmark", body, 0))
+    stepper.settle()
     assert len(made.replicas.partitions) == partitions
     return made
-
-
-def settle(subject: Broker) -> None:
-    """Take the steps that follow a change of the metadata. In memory, everything is durable at once."""
-    while subject.outbox or subject.next_wake() <= NOW.monotonic_ms:
-        effects, subject.outbox = subject.outbox, []
-        for effect in effects:
-            if isinstance(effect, Synced):
-                subject.durable(NOW, effect.mark)
-        subject.wake(NOW)
 
 
 def produce(count: int, size: int, partitions: int = 1) -> tuple[Callable[[], object], int]:

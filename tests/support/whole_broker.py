@@ -81,11 +81,17 @@ class WholeBroker:
         return Instant(self.monotonic_ms, WALL_MS + self.monotonic_ms)
 
     def ask(self, body, version):
-        """Return the answer to a request, or the `Disconnect` if the broker closes the connection."""
+        """Return the answer to a request, or the `Disconnect` if the broker closes the connection.
+
+        Time passes only while long work runs in slices.
+        """
         key = KEYS[type(body).__module__.rpartition(".")[2]]
         body = round_trip(codec.request_codec(key, version), body)
         self.broker.receive(self.now(), PEER, Request(key, version, "tests", body, "token"))
-        (answer,) = [effect for effect in self.settle() if isinstance(effect, Reply | Disconnect)]
+        while not (answers := [effect for effect in self.settle() if isinstance(effect, Reply | Disconnect)]):
+            assert self.broker.slices.busy or self.broker.slices.urgent.busy, "no answer"
+            self.broker.wake(self.now())
+        (answer,) = answers
         if isinstance(answer, Disconnect):
             return answer
         assert answer.token == "token"

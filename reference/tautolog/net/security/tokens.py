@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import json
 import threading
+import time
 from typing import Any, Final
 
 import jwt
@@ -110,7 +111,7 @@ class Tokens:
             except SettingsError as error:
                 self._say("warning", f"{error}; the old keys stay valid")
                 self._outdated.set()
-            threading.Event().wait(self._pause_s)  # clients must not be able to flood the identity provider
+            time.sleep(self._pause_s)  # clients must not be able to flood the identity provider
 
 
 def _for_signatures(listed: Any) -> list[jwt.PyJWK]:

@@ -32,12 +32,6 @@ def calls(act):
     return counter.costs["all"].total
 
 
-def create(world, acls):
-    """Create ACLs with requests that are applied in one step."""
-    for first in range(0, len(acls), 250):
-        world.ask(creating(*acls[first : first + 250]), 3)
-
-
 def test_metadata_reads_a_topic_once_however_often_the_request_names_it():
     class Counted(list):
         reads = 0
@@ -86,7 +80,7 @@ def test_requests_above_the_limit_are_refused_and_write_nothing():
 @pytest.mark.parametrize("host", [None, "10.0.0.1"], ids=["each filter matches", "no filter matches"])
 def test_delete_acls_does_not_compare_each_of_many_filters_with_each_acl(host):
     world = GuardedBroker()
-    create(world, [f"allow u read topic t{number}" for number in range(500)])
+    world.ask(creating(*(f"allow u read topic t{number}" for number in range(500))), 3)
     answer = world.ask(DeleteAclsRequest([DeleteAclsFilter(ANY, None, ANY, None, host, ANY, ANY)] * 500), 3)
     assert {result.error_code for result in answer.filter_results} == {ErrorCode.POLICY_VIOLATION}
     assert acl("allow u read topic t0") in world.broker.image.acls
@@ -94,7 +88,7 @@ def test_delete_acls_does_not_compare_each_of_many_filters_with_each_acl(host):
 
 def test_a_decision_does_not_look_at_the_acls_of_other_users():
     world = GuardedBroker()
-    create(world, [f"allow u{number} write topic t" for number in range(2000)])
+    world.ask(creating(*(f"allow u{number} write topic t" for number in range(2000))), 3)
     world.ask_as(peer_of("u0"), InitProducerIdRequest(None), 4)
     assert calls(lambda: world.send(peer_of("u1999"), InitProducerIdRequest(None), 4)) < 1000
     assert world.receive().error_code == ErrorCode.NONE
