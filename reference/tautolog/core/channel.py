@@ -67,6 +67,7 @@ class ControllerChannel:
 
         `client` is the sender of a forwarded request.
         """
+        ended = False
 
         def end(outcome: Outcome) -> None:
             nonlocal ended
@@ -75,7 +76,6 @@ class ControllerChannel:
                 lost.cancel()
                 then(outcome)
 
-        ended = False
         # An exception between two attempts would leave the sender waiting for ever, and a broker without its next heartbeat.
         lost = self._runtime.after(timeout_ms + TRY_MS, partial(end, _NO_ANSWER))
         deadline_ms = self._runtime.now.monotonic_ms + timeout_ms
