@@ -13,8 +13,8 @@ import argparse
 import gc
 import sys
 from collections.abc import Iterator
-from statistics import fmean
 from pathlib import Path
+from statistics import fmean
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 

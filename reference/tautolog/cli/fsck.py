@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import option_types, printing
 from tautolog.cli.errors import DONE, VIOLATED, Usage
 
 if TYPE_CHECKING:
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
-@click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
+@click.argument("directory", type=option_types.Path(exists=True, file_okay=False, path_type=Path))
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document, with the offsets of all partitions.")
 def fsck(directory: Path, *, as_json: bool) -> int:
     """Find damage in the data DIRECTORY of a stopped broker, and predict the losses of a start.

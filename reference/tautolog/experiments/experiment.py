@@ -19,7 +19,7 @@ Settings: TypeAlias = Mapping[str, Any]
 Row: TypeAlias = dict[str, Any]
 """One result: its settings under Kafka's names, then what was measured."""
 
-HANDLER_MS: Final = 100
+HANDLER_MS = 100
 """The time for one message in `burst`. It is here because the real worker and the simulated one must not import each other."""
 ANY = "any"
 

@@ -8,6 +8,9 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Final, TypeAlias
 
+from tautolog import values
+from tautolog_files import UnreadableError, read_text
+
 Settings: TypeAlias = Mapping[str, str]
 """Configs with Kafka's names, without the prefix of a listener."""
 
@@ -21,6 +24,10 @@ _JAAS: Final = rf"\s*[\w.$]+\s+(?i:required|requisite|sufficient|optional)((?:\s
 
 class SettingsError(Exception):
     """A security config cannot be used. The text names the config and the solution."""
+
+
+class NotTextError(SettingsError):
+    """The file that a config names exists, but gives no text."""
 
 
 class SecurityProtocol(IntEnum):
@@ -67,10 +74,12 @@ def jaas_options(settings: Settings) -> dict[str, str]:
 
 def read_file(config: str, location: str) -> str:
     """Return the text of the file that a config names. Devices and pipes are refused, because reading them may never end."""
-    path = Path(location)
+    path = Path(values.path(location))
     try:
         if path.stat().st_size > MAX_FILE_BYTES or not path.is_file():
             raise SettingsError(f"{config}={location}: name a regular file of at most 4 MB")
-        return path.read_text("utf-8", "replace")
+        return read_text(path.absolute(), limit=MAX_FILE_BYTES, latin1=True)
+    except UnreadableError as error:
+        raise NotTextError(f"{config}={location}: {error.cause}") from None
     except (OSError, ValueError) as error:
         raise SettingsError(f"{config}={location}: {getattr(error, 'strerror', error)}") from None

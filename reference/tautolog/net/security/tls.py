@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from tautolog.net.security.settings import Settings, SettingsError, read_file
+from tautolog.net.security.settings import NotTextError, Settings, SettingsError, read_file
 
 _VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 _CLIENT_AUTH: Final = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
@@ -136,10 +136,13 @@ def _pem(settings: Settings, name: str) -> str:
     if not value:
         return ""
     is_file = name.endswith(".location")
-    blocks = _BLOCK.findall(read_file(name, value) if is_file else value)
+    advice = "only PEM is supported; convert JKS and PKCS12 with keytool and openssl pkcs12"
+    try:
+        blocks = _BLOCK.findall(read_file(name, value) if is_file else value)
+    except NotTextError as error:
+        raise SettingsError(f"{error}; {advice}") from None
     if not blocks:
-        where = f"{name}={value}" if is_file else name
-        raise SettingsError(f"{where}: only PEM is supported; convert JKS and PKCS12 with keytool and openssl pkcs12")
+        raise SettingsError(f"{name}={value}: {advice}" if is_file else f"{name}: {advice}")
     lines = []
     for kind, cipher, body in blocks:
         headers = ["Proc-Type: 4,ENCRYPTED", f"DEK-Info: {cipher}", ""] if cipher else []

@@ -7,12 +7,16 @@ import sys
 import threading
 
 import pytest
+import trustme
 from click.testing import CliRunner
+from cryptography.hazmat.primitives import serialization
 
 from support.secured import PASSWORD, Issuer
 from support.served import Program, wait_for
 from tautolog.cli.main import tautolog
 from tautolog.local.served import Served
+from tautolog.net.security import tls
+from tautolog.net.security.settings import SettingsError
 
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
 
@@ -151,3 +155,19 @@ def test_orderly_end_of_a_connection_has_the_same_message_as_a_reset(run, protoc
         threading.Thread(target=read_and_close, daemon=True).start()
         config = {"bootstrap.servers": f"127.0.0.1:{listener.getsockname()[1]}", "security.protocol": protocol}
         assert "closes the connection" in run(config, "topic list", code=1)
+
+
+@pytest.mark.parametrize("encoding", ["ascii", "utf-8-sig", "utf-16"])
+def test_key_with_traditional_encryption(tmp_path, encoding):
+    issued = trustme.CA().issue_cert("127.0.0.1")
+    key = serialization.load_pem_private_key(issued.private_key_pem.bytes(), None).private_bytes(
+        serialization.Encoding.PEM,
+        serialization.PrivateFormat.TraditionalOpenSSL,
+        serialization.BestAvailableEncryption(b"secret"),
+    )
+    (tmp_path / "key").write_text(key.decode(), encoding, newline="\r\n")
+    (tmp_path / "chain").write_text(issued.cert_chain_pems[0].bytes().decode(), encoding)
+    settings = {"ssl.key.location": f"{tmp_path}/key", "ssl.keystore.location": f"{tmp_path}/chain"}
+    assert tls.server_context(tls.keystore(settings | {"ssl.key.password": "secret"}))
+    with pytest.raises(SettingsError, match="password is wrong"):
+        tls.server_context(settings)

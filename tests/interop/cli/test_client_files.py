@@ -1,0 +1,97 @@
+"""The client file of an application, as `--command-config` of the commands."""
+
+import json
+
+import pytest
+
+from support.command import command
+from tautolog.cli.work import _configure
+from tautolog.client import configs
+from tautolog.worker import Worker, settings
+from tautolog.worker.worker import options_of
+
+JAVA = """\
+acks=all
+compression.type=none
+retries=2147483647
+request.timeout.ms=60000
+send.buffer.bytes=-1
+buffer.memory=33554432
+transactional.id=billing-1
+key.serializer=org.apache.kafka.common.serialization.StringSerializer
+value.serializer=org.apache.kafka.common.serialization.StringSerializer
+value.deserializer=org.apache.kafka.common.serialization.StringDeserializer
+partition.assignment.strategy=org.apache.kafka.clients.consumer.CooperativeStickyAssignor
+metric.reporters=org.apache.kafka.common.metrics.JmxReporter
+schema.registry.url=https://registry
+group.id=billing
+group.instance.id=billing-1
+enable.auto.commit=true
+auto.offset.reset=latest
+isolation.level=read_committed
+max.poll.records=1
+"""
+LIBRDKAFKA = """\
+security.protocol=plaintext
+request.required.acks=1
+compression.codec=lz4
+queue.buffering.max.ms=0.5
+message.send.max.retries=0
+message.timeout.ms=0
+max.in.flight=1000000
+connections.max.idle.ms=0
+partitioner=murmur2_random
+socket.keepalive.enable=true
+api.version.request=true
+enable.partition.eof=false
+group.id=billing
+auto.offset.reset=smallest
+partition.assignment.strategy=range,roundrobin
+"""
+
+
+@pytest.fixture
+def run(broker, tmp_path):
+    def with_file(text, *arguments, stdin=b"", code=0):
+        (file := tmp_path / "client.properties").write_text(text, "utf-8-sig")
+        found, out = command(
+            *arguments, "--command-config", file, "--bootstrap", f"PLAINTEXT://{broker.bootstrap}", stdin=stdin
+        )
+        assert found == code, out
+        return out
+
+    return with_file
+
+
+@pytest.mark.parametrize("text", [JAVA, LIBRDKAFKA], ids=["java", "librdkafka"])
+def test_commands_work_and_leave_the_group_of_the_application_alone(run, tmp_path, text):
+    name = tmp_path.name
+    run(text, "topic", "create", name, "--config", "retention.ms=7d")
+    run(text, "produce", name, "--key-separator", r"\t", "--header", "a=1", "--header", "a=2", stdin=b"k\tv\n\n")
+    assert run(text, "consume", name, "-f", "%k %s %h") == "k v a=1,a=2"
+    assert run(text, "consume", name, "--group", name, "-X", "group.id=billing") == "v\n"
+    run(text, "backup", name, tmp_path / "backup")
+    run(text, "restore", tmp_path / "backup", "--topic", f"{name}-2")
+    assert "retention.ms\t604800000" in run(text, "topic", "describe", f"{name}-2", "--configs")
+    groups = {group["group"] for group in json.loads(run(text, "group", "list", "--json"))}
+    assert groups & {name, "billing"} == {name}
+
+
+def test_option_wins_over_x_and_x_over_the_file(run, tmp_path):
+    wrong = "acks=2\ncompression.type=rar\nisolation.level=none"
+    produce = "produce", tmp_path.name
+    assert "acks: '2' is not one of" in run(wrong, *produce, code=64)
+    assert "compression.type: 'rar' is not one of" in run(wrong, *produce, "-X", "acks=-1", code=64)
+    run(wrong, *produce, "-X", "acks=3", "--acks", "all", "--compression", "none", stdin=b"a")
+    assert "isolation.level" in run(wrong, "consume", tmp_path.name, code=64)
+    assert run(wrong, "consume", tmp_path.name, "--isolation", "read_uncommitted", "-X", "max.poll.records=1") == "a\n"
+
+
+def test_worker_takes_the_tuning_that_its_program_leaves_open(tmp_path, capsys):
+    (file := tmp_path / "client.properties").write_text(JAVA + "metadata.broker.list=a:1\nfetch.wait.max.ms=1s")
+    worker = Worker("shop", kafka={"max_poll_records": 7})
+    _configure(worker, configs.read(file))
+    settings.check(options_of(worker))
+    assert (worker.group, worker.bootstrap) == ("shop", "a:1")
+    assert worker.kafka == {"max_poll_records": 7, "request_timeout_ms": 60000, "fetch_max_wait_ms": 1000}
+    assert capsys.readouterr().err.endswith("does not use group.id, auto.offset.reset\n")

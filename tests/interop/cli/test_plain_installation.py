@@ -1,0 +1,106 @@
+"""Each command works without the extras, or names the one that it needs in one sentence."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from tautolog.cli.main import COMMANDS
+from tautolog.extras import EXTRAS
+
+HIDDEN = [*EXTRAS, "crc32c", "cryptography", "dask", "lz4", "snappy", "uvloop", "zstandard", "confluent_kafka"]
+PROGRAM = f"""
+import io, json, sys
+
+class Hidden:
+    def find_spec(self, name, *_):
+        if name.partition(".")[0] in {HIDDEN}:
+            return None
+        return next(filter(None, (finder.find_spec(name, *_) for finder in finders)), None)
+
+finders, sys.meta_path[:] = sys.meta_path[:], [Hidden()]
+from tautolog.cli.main import main
+
+for line in json.loads(sys.argv[1]):
+    sys.argv[1:] = line.split()
+    sys.stdin = io.TextIOWrapper(io.BytesIO(b"a" * 500))
+    try:
+        main()
+    except SystemExit as end:
+        sys.stdout.flush()
+        print("ended", json.dumps([line, end.code]), file=sys.stderr)
+"""
+CODECS = ["gzip", "snappy", "lz4", "zstd"]
+QUICK = {
+    "topic create {name}": 0,
+    **{f"produce {{name}} --compression {codec}": 0 for codec in CODECS},
+    "consume {name} --group {name}": 0,
+    "group describe {name}": 0,
+    "backup {name} saved.gz": 0,
+    "restore saved.gz --topic {name}-2 -X compression.type=zstd": 0,
+    "dead-letters list {name}": 0,
+    "cluster": 0,
+    "top --interval 100ms --json": 0,
+    "features": 0,
+    "quota list": 0,
+    "user list": 0,
+    "acl list": 1,  # the broker has no authorizer
+    "fsck .": 64,  # no data directory
+    "serve --set num.partitions=0": 64,
+    "console --store memory:": 64,
+    "console --store sqlite:///a": "worker",
+    "work app:worker": "worker",
+    "demo": "worker",
+    "prove": "prove",
+    "experiment burst --tcp": "worker",
+    **{f"experiment {name} --set no=1": 64 for name in ("broker-crash", "burst", "cut-off-consumer", "systems")},
+}
+SLOW = {
+    "record --seconds 1 --partitions 1 --consumers 1 --config compression.type=zstd -X compression.type=lz4": 0,
+    "check history.jsonl --html a.html": 0,
+    "convert history.jsonl history.edn": 0,
+    "simulate --seeds 1 --profile calm": 0,
+    "simulate --seeds 1 --executor dask://{address}": "dask",
+    "replay missing.json": 64,
+    "explore replication --walk 1 --trace trace.jsonl": 0,
+    "conform trace.jsonl": 0,
+    "bugs": 0,
+}
+
+
+def run_all(expected, broker, folder):
+    lines = [line.format(name=folder.name, address=broker.bootstrap) for line in expected]
+    done = subprocess.run(
+        [sys.executable, "-c", PROGRAM, json.dumps(lines)],
+        cwd=folder,
+        env={"TAUTOLOG_BOOTSTRAP": broker.bootstrap},
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    rest = done.stderr
+    for line, result in zip(lines, expected.values(), strict=True):
+        said, _, rest = rest.partition(f"ended {json.dumps([line])[:-1]}, ")
+        code, _, rest = rest.partition("]\n")
+        if isinstance(result, str):
+            assert (code, said.count("\n")) == ("64", 1), (line, said)
+            assert f"pip install '.[{result}]'" in said, line
+        else:
+            assert code == str(result), (line, said)
+            assert "pip install" not in said, line
+    return done.stdout
+
+
+def test_each_command_is_tried():
+    assert {line.split()[0] for line in QUICK | SLOW} >= set(COMMANDS)
+
+
+@pytest.mark.slow
+def test_commands_for_a_cluster_with_each_codec(broker, tmp_path):
+    assert run_all(QUICK, broker, tmp_path).count("a" * 500 + "\n") == len(CODECS)
+
+
+@pytest.mark.slow
+def test_commands_that_simulate_and_check(broker, tmp_path):
+    run_all(SLOW, broker, tmp_path)
