@@ -61,7 +61,7 @@ def _modules() -> dict[str, Any]:
 @contextmanager
 def stand_ins() -> Iterator[None]:
     """Inside the block, the packages of all codecs can be imported. Afterwards no other code finds a stand-in."""
-    missing = {}
+    missing: dict[str, Any] = {}
     for package, modules in _modules().items():
         try:
             import_module(package)

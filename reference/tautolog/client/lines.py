@@ -34,7 +34,7 @@ Line = TypeVar("Line")
 
 def of_data(stream: IO[bytes], warn: Warn, *, raw: bool = False) -> Iterator[tuple[int, bytes]]:
     """Yield each line with its number, and without its end. With `raw`, nothing is text, and only a line feed is left out."""
-    buffered: Any = stream if hasattr(stream, "peek") else io.BufferedReader(stream)  # type: ignore[type-var]  # it needs only readinto
+    buffered: Any = stream if hasattr(stream, "peek") else io.BufferedReader(stream)
     if raw:
         yield from _unchanged(buffered)
         return

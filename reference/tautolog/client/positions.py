@@ -89,7 +89,7 @@ def _as_other_time(digits: str) -> str | None:
             moment = datetime.strptime(digits, layout).replace(tzinfo=UTC)
     if moment is None and len(digits) in {10, 16, 19} and digits[0] in "12":
         moment = datetime.fromtimestamp(int(digits[:10]), UTC)
-    return moment and f"for the time, write {moment:%Y-%m-%dT%H:%M:%SZ}"
+    return None if moment is None else f"for the time, write {moment:%Y-%m-%dT%H:%M:%SZ}"
 
 
 def partitions_of(
