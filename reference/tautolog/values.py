@@ -64,10 +64,10 @@ def config(name: str, text: str) -> str:
     words = re.split(r"[._]", name)
     if words[-1] in {"location", "dir", "dirs"} or name == "audit.log":
         return path(text)
-    if words[-1] in _MILLISECONDS:
-        unit = words[-1]
-    elif words[-1] in {"size", "memory"} or {"byte", "bytes"} & {*words} or name.endswith(".throttled.rate"):
+    if words[-1] in {"size", "memory"} or {"byte", "bytes"} & {*words} or name.endswith(".throttled.rate"):
         unit = "bytes"
+    elif words[-1] in _MILLISECONDS:
+        unit = words[-1]
     else:
         return text
     if not has_unit(text):

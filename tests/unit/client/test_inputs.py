@@ -88,6 +88,7 @@ def test_name_of_a_listener_is_left_out_unless_it_asks_for_security():
         ("log.retention.minutes", "1d", "1440"),
         ("batch.size", "64k", "65536"),
         ("producer_byte_rate", "1.5MB", "1572864"),
+        ("log.cleaner.io.max.bytes.per.second", "1KB", "1024"),
         ("client.id", "7d", "7d"),
     ],
 )
