@@ -20,7 +20,7 @@ from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.batches import Delivery
 from tautolog.sim.clients.consumer import Assigned, Committed, Committing, Consumer, Found, Looking, Revoked, Trouble
 from tautolog.sim.clients.fetching import Consumed
-from tautolog.sim.clients.link import Address, ClientNode, Lost
+from tautolog.sim.clients.link import ClientNode, Destination, Lost
 from tautolog.sim.clients.producer import Producer
 
 LARGE_FETCH: Final = 1_048_576
@@ -80,7 +80,7 @@ class Application:
         self._begin()
         self._look()
 
-    def receive(self, now: Instant, sender: Address, message: Reply | Lost) -> None:
+    def receive(self, now: Instant, sender: Destination, message: Reply | Lost) -> None:
         """Pass an answer to the client."""
         self.client.receive(now, sender, message)
         self._look()

@@ -14,7 +14,7 @@ from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.fetching import Consumed
-from tautolog.sim.clients.link import Address, Lost
+from tautolog.sim.clients.link import Destination, Lost
 from tautolog.sim.clients.transactions import TransactionalProducer
 
 COPIED: Final = "orders"
@@ -162,7 +162,7 @@ class CopyingApplication(MemberApplication):
         self.producer.initialise(now)
         super().start(now)
 
-    def receive(self, now: Instant, sender: Address, message: Reply | Lost) -> None:
+    def receive(self, now: Instant, sender: Destination, message: Reply | Lost) -> None:
         """Pass an answer to its client."""
         if sender.lane == self.producer.lane:
             self.producer.receive(now, sender, message)

@@ -15,7 +15,6 @@ from tautolog.core.node import Durable, Request
 VOTES: Final = "quorum"
 METADATA_FETCHES: Final = "quorum-fetch"
 HEARTBEATS: Final = "heartbeat"
-CHANNELS: Final = frozenset({VOTES, METADATA_FETCHES, HEARTBEATS})
 
 METADATA_TOPIC_ID: Final = bytes(15) + b"\x01"
 """The metadata log's topic id, in every cluster."""

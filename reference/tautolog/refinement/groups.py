@@ -24,12 +24,12 @@ from typing import Any, Final, TypeAlias
 import attrs
 
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
+from tautolog.core.groups.classic.subscription import owned_by, read_assignment
 from tautolog.core.messages.join_group import JoinGroupRequest
 from tautolog.core.messages.offset_commit import OffsetCommitRequest
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.consumer import Assigned, Committing, Consumer, ConsumerEvent, Revoked
 from tautolog.sim.clients.fetching import Consumed
-from tautolog.sim.clients.protocol import read_assignment, read_subscription
 
 MOST_GENERATIONS: Final = 12
 """The trace ends before this generation, so that a check takes seconds."""
@@ -88,10 +88,7 @@ def _changed_members(group: ClassicGroup, known: Known, message: Any) -> Iterato
         yield {
             "action": "replace" if known.members[0] == group.generation else "begin",
             "generation": group.generation,
-            "listed": {
-                name: read_subscription(member.metadata(group.protocol_name)).owned
-                for name, member in group.members.items()
-            },
+            "listed": {name: owned_by(member.metadata(group.protocol_name)) for name, member in group.members.items()},
             "assigned": {name: read_assignment(member.assignment) for name, member in group.members.items()},
             "absent": known.absent,
         }

@@ -48,14 +48,6 @@ class Stream:
         """Return each option with the given probability, in the given order."""
         return [option for option in options if self.happens(per_million)]
 
-    def shuffled(self, options: Sequence[T]) -> list[T]:
-        """Return all options in random order (Fisher-Yates)."""
-        result = list(options)
-        for last in range(len(result) - 1, 0, -1):
-            other = self.below(last + 1)
-            result[last], result[other] = result[other], result[last]
-        return result
-
     def uuid(self) -> bytes:
         """Return a new id of sixteen bytes (version 4, so never the zero id)."""
         raw = bytearray()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from conformance.talk import Talk, conversation
+from tautolog.core.groups.classic.subscription import write_assignment
 from tautolog.core.messages.delete_groups import DeleteGroupsRequest
 from tautolog.core.messages.describe_groups import DescribeGroupsRequest
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
@@ -13,7 +14,7 @@ from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequest
 from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from tautolog.core.messages.list_groups import ListGroupsRequest
 from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
-from tautolog.sim.clients.protocol import Subscription, write_assignment, write_subscription
+from tautolog.sim.clients.protocol import Subscription, write_subscription
 
 SESSION = 20000
 NOTHING = b"\0\0" + b"\0\0\0\0" + b"\xff\xff\xff\xff"
@@ -342,9 +343,9 @@ def static_member_returns_between_cooperative_rebalances(talk: Talk) -> None:
     ready(talk)
     for kept in ([0, 1], [0]):
         group = talk.group(f"keeps-{len(kept)}")
-        owns_two = write_subscription(Subscription(["t"], None, [("t", 0), ("t", 1)]))
+        owns_two = write_subscription(Subscription(["t"], [("t", 0), ("t", 1)]))
         first = talk.quietly(join_request(group, instance="i1", data=owns_two), 9, "a")
-        given = {first.member_id: write_assignment([("t", index) for index in kept])}
+        given = {first.member_id: write_assignment(3, [("t", index) for index in kept])}
         talk.quietly(sync_request(group, first.generation_id, first.member_id, given, instance="i1"), 5, "a")
         join(talk, group, "b", instance="i1", data=SOMETHING)
 

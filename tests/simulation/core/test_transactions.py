@@ -17,7 +17,7 @@ from tautolog.core.messages.write_txn_markers import (
     WriteTxnMarkersRequest,
 )
 from tautolog.core.protections import Protection
-from tautolog.sim.clients.link import Address
+from tautolog.sim.clients.link import Destination
 from tautolog.sim.clients.transactions import TransactionalProducer
 from tautolog_checkers import Outcome
 
@@ -83,7 +83,7 @@ def test_repeated_marker_does_not_end_the_next_transaction(without, read_values)
     marker = WritableTxnMarker(producer.node.producer_id, producer.node.epoch, True, topics, 0, 2)
     answers = []
     body = WriteTxnMarkersRequest([marker])
-    producer.act(lambda _: producer.node.call(Address("broker-1", 9092), 27, lambda _: body, answers.append))
+    producer.act(lambda _: producer.node.call(Destination("broker-1", 9092), 27, lambda _: body, answers.append))
     assert lab.until(lambda: answers)
     assert end(lab, producer, commit=False) == "fail"
     assert read(lab, "reader") == [read_values, []]

@@ -15,7 +15,7 @@ from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.core.protections import Protection
 from tautolog.refinement.traces import Traces
 from tautolog.sim.clients.admin import Admin
-from tautolog.sim.clients.link import Address
+from tautolog.sim.clients.link import Destination
 
 KEYS = {"consumer_group_heartbeat": 68, "offset_commit": 8, "find_coordinator": 10}
 SETTINGS = {"group.consumer.assignment.interval.ms": "0"}
@@ -36,7 +36,7 @@ class Group:
 
     def ask(self, api, version, body):
         """Send a request and return its answer."""
-        address, answers = Address(sim_lab.BROKER, 9092), []
+        address, answers = Destination(sim_lab.BROKER, 9092), []
         self.client.act(
             lambda _: self.client.node.call(address, KEYS[api], lambda _: body, answers.append, highest=version)
         )

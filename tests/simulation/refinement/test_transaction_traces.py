@@ -17,7 +17,7 @@ from tautolog.core.messages.write_txn_markers import (
 from tautolog.core.protections import Protection
 from tautolog.core.records.record import build
 from tautolog.refinement.traces import Traces
-from tautolog.sim.clients.link import Address
+from tautolog.sim.clients.link import Destination
 from tautolog.sim.clients.transactions import TransactionalProducer
 
 PRODUCE, END_TXN, WRITE_MARKERS = 0, 26, 27
@@ -48,7 +48,7 @@ class Transactions:
 
     def late(self, key, body):
         """Send a request that looks like an old one, and wait for its answer."""
-        address = Address(sim_lab.BROKER, 9092, "late")
+        address = Destination(sim_lab.BROKER, 9092, "late")
         answers = []
         self.producer.act(lambda _: self.producer.node.call(address, key, lambda _: body, answers.append, highest=12))
         assert self.lab.until(lambda: answers)

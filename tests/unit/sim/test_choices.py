@@ -11,7 +11,6 @@ def some_decisions(choices):
         [network.below(1000) for _ in range(5)],
         [faults.between(-3, 3) for _ in range(5)],
         faults.happens(500_000),
-        network.shuffled("abcdef"),
         faults.some([1, 2, 3, 4], 500_000),
         network.uuid(),
         faults.pick(["x", "y"]),

@@ -99,10 +99,6 @@ class BrokerConfig:
         value = self._value(name)
         return list(value) if isinstance(value, list) else []
 
-    def get_float(self, name: str) -> float:
-        """The value of a double config."""
-        return float(self._value(name))
-
     def allows_anonymous(self, listener: str) -> bool:
         """Whether a listener accepts clients without a login even if the cluster has users."""
         return listener in map(str.upper, self.get_list("allow.anonymous.listeners"))

@@ -109,10 +109,3 @@ def group_value(config: BrokerConfig, overrides: Mapping[str, str], name: str) -
     if text is None:
         text, _ = inherited(config, definition)
     return None if text is None else definition.read(text)
-
-
-def group_int(config: BrokerConfig, overrides: Mapping[str, str], name: str) -> int:
-    """Return the value of a group config that is a number."""
-    value = group_value(config, overrides, name)
-    assert isinstance(value, int)
-    return value

@@ -60,11 +60,6 @@ def write_varint(out: bytearray, value: int) -> None:
     out.append(value)
 
 
-def varint_size(value: int) -> int:
-    """The number of bytes that `write_varint` writes for `value`."""
-    return (((value << 1 ^ value >> 63) | 1).bit_length() + 6) // 7
-
-
 def read_compact_bytes(buffer: Buffer, position: int) -> tuple[bytes | None, int]:
     """Read bytes after their length plus one. The length 0 means None."""
     length, position = read_unsigned(buffer, position)

@@ -1,4 +1,4 @@
-"""A deterministic admin client for topics, configs, offsets and groups. Each call returns a ticket and has one result.
+"""A deterministic admin client for topics, configs and records. Each call returns a ticket and has one result.
 
 A result has a Kafka error code and an outcome as in a history: `ok`, `fail` (certainly not done) or `info` (unknown: the request
 was sent, but no answer arrived). The client does not retry a request that was sent, because the first one may have taken effect.
@@ -21,16 +21,12 @@ from tautolog.core.messages.api_keys import (
     ALTER_PARTITION_REASSIGNMENTS,
     CREATE_PARTITIONS,
     CREATE_TOPICS,
-    DELETE_GROUPS,
     DELETE_RECORDS,
     DELETE_TOPICS,
     INCREMENTAL_ALTER_CONFIGS,
-    LIST_OFFSETS,
-    METADATA,
 )
 from tautolog.core.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
 from tautolog.core.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from tautolog.core.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from tautolog.core.messages.incremental_alter_configs import (
@@ -38,12 +34,10 @@ from tautolog.core.messages.incremental_alter_configs import (
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from tautolog.core.ports import Chance, Instant
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
-from tautolog.sim.clients.link import Address, Build, Failure, Outcome
+from tautolog.sim.clients.link import Build, Destination, Failure, Outcome
 
 TOPIC: Final = 2
 """The resource type of topics in config requests."""
@@ -52,25 +46,16 @@ _ATTEMPTS: Final = 20
 
 
 class Result(NamedTuple):
-    """The result of a call. `answer` has the requested data, if the call asks for data."""
+    """The result of a call."""
 
     ticket: int
     call: str
     outcome: str
     error: int
-    answer: Any = None
 
 
-class Description(NamedTuple):
-    """A topic, as described by a Metadata answer."""
-
-    name: str
-    topic_id: bytes
-    partitions: int
-
-
-Read: TypeAlias = Callable[[Any], tuple[int, Any]]
-"""Reads an answer: returns its error code and the requested data."""
+Read: TypeAlias = Callable[[Any], int]
+"""Returns the error code of an answer."""
 
 
 class Admin(ClusterClient):
@@ -104,7 +89,7 @@ class Admin(ClusterClient):
         """Create a topic."""
         entries = [CreatableTopicConfig(key, value) for key, value in (configs or {}).items()]
         body = CreateTopicsRequest([CreatableTopic(name, partitions, -1, configs=entries)], 30_000)
-        return self._ask(now, "create_topic", CREATE_TOPICS, lambda _: body, lambda it: (it.topics[0].error_code, None))
+        return self._ask(now, "create_topic", CREATE_TOPICS, lambda _: body, lambda it: it.topics[0].error_code)
 
     def delete_topic(self, now: Instant, name: str) -> int:
         """Delete a topic and its records."""
@@ -114,13 +99,13 @@ class Admin(ClusterClient):
                 return DeleteTopicsRequest([DeleteTopicState(name)], timeout_ms=30_000)
             return DeleteTopicsRequest(topic_names=[name], timeout_ms=30_000)
 
-        return self._ask(now, "delete_topic", DELETE_TOPICS, request, lambda it: (it.responses[0].error_code, None))
+        return self._ask(now, "delete_topic", DELETE_TOPICS, request, lambda it: it.responses[0].error_code)
 
     def create_partitions(self, now: Instant, topic: str, count: int) -> int:
         """Increase the number of partitions of a topic to `count`."""
         body = CreatePartitionsRequest([CreatePartitionsTopic(topic, count, None)], 30_000)
         return self._ask(
-            now, "create_partitions", CREATE_PARTITIONS, lambda _: body, lambda it: (it.results[0].error_code, None)
+            now, "create_partitions", CREATE_PARTITIONS, lambda _: body, lambda it: it.results[0].error_code
         )
 
     def reassign(self, now: Instant, partition: TopicPartition, replicas: list[int] | None) -> int:
@@ -128,20 +113,10 @@ class Admin(ClusterClient):
         topic = ReassignableTopic(partition[0], [ReassignablePartition(partition[1], replicas)])
         body = AlterPartitionReassignmentsRequest(30_000, topics=[topic])
 
-        def read(answer: Any) -> tuple[int, Any]:
-            return answer.error_code or answer.responses[0].partitions[0].error_code, None
+        def read(answer: Any) -> int:
+            return int(answer.error_code or answer.responses[0].partitions[0].error_code)
 
         return self._ask(now, "reassign", ALTER_PARTITION_REASSIGNMENTS, lambda _: body, read)
-
-    def describe_topic(self, now: Instant, name: str) -> int:
-        """Describe a topic. The answer is a `Description`."""
-        body = MetadataRequest([MetadataRequestTopic(bytes(16), name)], allow_auto_topic_creation=False)
-
-        def read(answer: MetadataResponse) -> tuple[int, Any]:
-            topic = answer.topics[0]
-            return topic.error_code, Description(name, topic.topic_id, len(topic.partitions))
-
-        return self._ask(now, "describe_topic", METADATA, lambda _: body, read)
 
     def alter_config(self, now: Instant, name: str, configs: Mapping[str, str | None], resource: int = TOPIC) -> int:
         """Set the configs of a topic, or of another type of resource. None restores the default."""
@@ -152,41 +127,17 @@ class Admin(ClusterClient):
             "alter_config",
             INCREMENTAL_ALTER_CONFIGS,
             lambda _: body,
-            lambda it: (it.responses[0].error_code, None),
+            lambda it: it.responses[0].error_code,
         )
 
-    # offsets and groups
-
-    def list_offsets(self, now: Instant, partitions: Sequence[TopicPartition], timestamp: int = -1) -> int:
-        """Ask for the offsets at a timestamp (-1 the end, -2 the start); the answer is partition -> offset."""
-        topics: dict[str, list[ListOffsetsPartition]] = {}
-        for topic, number in partitions:
-            topics.setdefault(topic, []).append(ListOffsetsPartition(number, -1, timestamp))
-        body = ListOffsetsRequest(-1, 0, [ListOffsetsTopic(topic, entries) for topic, entries in topics.items()])
-
-        def read(answer: Any) -> tuple[int, Any]:
-            found = [(topic.name, partition) for topic in answer.topics for partition in topic.partitions]
-            error = next((partition.error_code for _, partition in found if partition.error_code), 0)
-            return error, {(topic, partition.partition_index): partition.offset for topic, partition in found}
-
-        return self._ask(now, "list_offsets", LIST_OFFSETS, lambda _: body, read)
+    # records
 
     def delete_records(self, now: Instant, partition: TopicPartition, before: int) -> int:
-        """Delete the records below an offset (-1: all records). The answer is the new log start offset."""
+        """Delete the records below an offset (-1: all records)."""
         topic, number = partition
         body = DeleteRecordsRequest([DeleteRecordsTopic(topic, [DeleteRecordsPartition(number, before)])], 30_000)
-
-        def read(answer: Any) -> tuple[int, Any]:
-            told = answer.topics[0].partitions[0]
-            return told.error_code, told.low_watermark
-
-        return self._ask(now, "delete_records", DELETE_RECORDS, lambda _: body, read)
-
-    def delete_group(self, now: Instant, group_id: str) -> int:
-        """Delete a group without members, and its offsets."""
-        body = DeleteGroupsRequest([group_id])
         return self._ask(
-            now, "delete_group", DELETE_GROUPS, lambda _: body, lambda it: (it.results[0].error_code, None)
+            now, "delete_records", DELETE_RECORDS, lambda _: body, lambda it: it.topics[0].partitions[0].error_code
         )
 
     # one call
@@ -208,9 +159,9 @@ class Admin(ClusterClient):
     ) -> None:
         def finish(outcome: Outcome) -> None:
             if not isinstance(outcome, Failure):
-                error, answer = read(outcome)
+                error = read(outcome)
                 word = "ok" if error == 0 else "info" if error in _UNKNOWN else "fail"
-                self._results.append(Result(ticket, name, word, error, answer))
+                self._results.append(Result(ticket, name, word, error))
             elif outcome.sent:
                 self._results.append(Result(ticket, name, "info", 0))
             elif attempt >= _ATTEMPTS:
@@ -221,7 +172,7 @@ class Admin(ClusterClient):
 
         self.call(self._target(), key, build, finish)
 
-    def _target(self) -> Address:
+    def _target(self) -> Destination:
         return self.brokers.get(self.controller_id) or self.any_broker()
 
 

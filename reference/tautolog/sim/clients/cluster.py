@@ -14,7 +14,7 @@ from tautolog.core.messages.api_keys import METADATA
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from tautolog.core.ports import Chance
 from tautolog.core.topic_partition import TopicPartition
-from tautolog.sim.clients.link import Address, ClientNode, Outcome
+from tautolog.sim.clients.link import ClientNode, Destination, Outcome
 
 MAX_AGE_MS: Final = 300_000
 """The client renews metadata that is older, as with Kafka's metadata.max.age.ms."""
@@ -50,12 +50,12 @@ class ClusterClient(ClientNode):
         speaks: Mapping[int, tuple[int, int]] | None = None,
     ) -> None:
         super().__init__(chance, client_id=client_id, request_timeout_ms=request_timeout_ms, speaks=speaks)
-        self._bootstrap = [Address(host, port, self.lane) for host, port in bootstrap]
+        self._bootstrap = [Destination(host, port, self.lane) for host, port in bootstrap]
         self._allow_auto_create = allow_auto_create
-        self.brokers: dict[int, Address] = {}
+        self.brokers: dict[int, Destination] = {}
         self.controller_id = -1
         self.topics: dict[str, TopicView] = {}
-        self._leaders: dict[TopicPartition, Address] = {}
+        self._leaders: dict[TopicPartition, Destination] = {}
         self._wanted: dict[str, None] = {}
         self._asking_metadata = False
         self._once_more = False
@@ -73,14 +73,14 @@ class ClusterClient(ClientNode):
     def _metadata_changed(self) -> None:
         """Called after each Metadata answer."""
 
-    def leader(self, partition: TopicPartition) -> Address | None:
+    def leader(self, partition: TopicPartition) -> Destination | None:
         """The address of a partition's leader. If it is unknown, return None and request metadata."""
         address = self._leaders.get(partition)
         if address is None:
             self.refresh_soon()
         return address
 
-    def any_broker(self) -> Address:
+    def any_broker(self) -> Destination:
         """Choose a broker: the known brokers and the bootstrap addresses in turn."""
         known = list(self.brokers.values()) or self._bootstrap
         if self._turn % 4 == 3:
@@ -121,7 +121,7 @@ class ClusterClient(ClientNode):
             self._attempt += 1
             self.refresh_soon()
             return
-        self.brokers = {broker.node_id: Address(broker.host, broker.port, self.lane) for broker in outcome.brokers}
+        self.brokers = {broker.node_id: Destination(broker.host, broker.port, self.lane) for broker in outcome.brokers}
         self.controller_id = outcome.controller_id
         incomplete = False
         for topic in outcome.topics:

@@ -21,7 +21,7 @@ from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.consumer_membership import ConsumerMembership
 from tautolog.sim.clients.fetching import Consumed, Fetcher, Position
 from tautolog.sim.clients.group import Membership
-from tautolog.sim.clients.link import Address, Failure, Outcome
+from tautolog.sim.clients.link import Destination, Failure, Outcome
 from tautolog.sim.clients.offsets import OffsetCalls
 from tautolog.sim.clients.streams_membership import StreamsMembership
 
@@ -220,20 +220,6 @@ class Consumer(ClusterClient):
             self._reached.pop(partition, None)
         self._advance()
 
-    def pause(self, partitions: Sequence[TopicPartition]) -> None:
-        """Return no records of these partitions until `resume`."""
-        for partition in partitions:
-            if partition in self.fetcher.positions:
-                self.fetcher.positions[partition].paused = True
-
-    def resume(self, now: Instant, partitions: Sequence[TopicPartition]) -> None:
-        """Continue to read paused partitions."""
-        self.now = now
-        for partition in partitions:
-            if partition in self.fetcher.positions:
-                self.fetcher.positions[partition].paused = False
-        self._advance()
-
     def poll(self, now: Instant, max_records: int = 500) -> list[Consumed]:
         """Return the records that have arrived. The group removes a member that does not call this in time."""
         self.now = now
@@ -357,10 +343,10 @@ class Consumer(ClusterClient):
         self._events.append(Looking(ticket, missing))
         self._asking.update(dict.fromkeys(missing))
 
-    def _look_again(self, attempt: int = 0) -> None:
-        wait_ms = self.backoff_ms(attempt)
+    def _look_again(self) -> None:
+        wait_ms = self.backoff_ms(0)
         self._look_at_ms = self.now.monotonic_ms + wait_ms
-        self.after(wait_ms, _nothing)
+        self.advance_in(wait_ms)
 
     def _offsets_found(self, ticket: int, asked: list[TopicPartition], found: dict[TopicPartition, int] | None) -> None:
         self._events.append(Found(ticket, found))
@@ -391,7 +377,7 @@ class Consumer(ClusterClient):
                 self._events.append(Trouble(partition, 0, "there is no position, and no policy to choose one"))
             return
         timestamp = EARLIEST if self.auto_offset_reset == "earliest" else LATEST
-        by_leader: dict[Address, list[TopicPartition]] = {}
+        by_leader: dict[Destination, list[TopicPartition]] = {}
         for partition in partitions:
             self.positions[partition].resetting = True
             leader = self.leader(partition)
@@ -505,7 +491,3 @@ RETRIABLE_COMMIT: Final = (
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
     ErrorCode.KAFKA_STORAGE_ERROR,
 )
-
-
-def _nothing() -> None:
-    """A timer that does nothing itself. After it, the client runs `_advance`."""

@@ -1,7 +1,7 @@
 """The fetch requests and the fetched records of one consumer. The consumer decides at which offsets to start.
 
 There is one Fetch request at a time for each leader. It uses a fetch session (KIP-227), so it lists only partitions that changed. A
-partition is fetched when it has a position, is not paused and has no buffered records. If the position changes after the request,
+partition is fetched when it has a position and has no buffered records. If the position changes after the request,
 because of a seek, a revocation or a reset, the answer is ignored.
 """
 
@@ -27,7 +27,7 @@ from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Headers, batch_records
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
-from tautolog.sim.clients.link import Address, Outcome
+from tautolog.sim.clients.link import Destination, Outcome
 
 _LAST_SESSION_EPOCH: Final = 2_147_483_647
 _RETRY_MS: Final = 100
@@ -52,10 +52,8 @@ class Position:
         "buffered",
         "fetch_offset",
         "high_watermark",
-        "log_start_offset",
         "next_offset",
         "not_before_ms",
-        "paused",
         "replica",
         "resetting",
     )
@@ -66,11 +64,9 @@ class Position:
         self.fetch_offset = -1
         """Where the next Fetch starts."""
         self.buffered: list[Consumed] = []
-        self.paused = False
         self.resetting = False
         self.not_before_ms = 0
         self.high_watermark = -1
-        self.log_start_offset = -1
         self.replica = -1
         """The follower in the consumer's rack that the leader chose for reading, or -1 for the leader itself (KIP-392)."""
 
@@ -127,7 +123,7 @@ class Fetcher:
         self._max_bytes = max_bytes
         self._use_sessions = sessions
         self._isolation_level = int(committed_only)
-        self._sessions: dict[Address, _Session] = {}
+        self._sessions: dict[Destination, _Session] = {}
         self._turn = 0
 
     # buffered records
@@ -135,7 +131,7 @@ class Fetcher:
     def drain(self, most: int) -> list[Consumed]:
         """Return up to `most` buffered records, partition by partition. Each call starts with another partition."""
         taken: list[Consumed] = []
-        ready = [position for position in self.positions.values() if position.buffered and not position.paused]
+        ready = [position for position in self.positions.values() if position.buffered]
         if not ready:
             return taken
         start = self._turn % len(ready)
@@ -155,9 +151,9 @@ class Fetcher:
         """Send a Fetch request to each leader that has partitions to fetch and no open request."""
         client, sessions = self.client, self._sessions
         now_ms = client.now.monotonic_ms
-        wanted: dict[Address, dict[tuple[str, bytes, int], tuple[int, int]]] = {}
+        wanted: dict[Destination, dict[tuple[str, bytes, int], tuple[int, int]]] = {}
         for topic_partition, position in self.positions.items():
-            if position.fetch_offset < 0 or position.buffered or position.paused or position.resetting:
+            if position.fetch_offset < 0 or position.buffered or position.resetting:
                 continue
             if position.not_before_ms > now_ms:
                 continue
@@ -175,7 +171,9 @@ class Fetcher:
                 sessions[leader] = _Session()
             self._fetch(leader, sessions[leader], partitions)
 
-    def _fetch(self, leader: Address, session: _Session, wanted: dict[tuple[str, bytes, int], tuple[int, int]]) -> None:
+    def _fetch(
+        self, leader: Destination, session: _Session, wanted: dict[tuple[str, bytes, int], tuple[int, int]]
+    ) -> None:
         session.busy = True
         fresh = session.epoch == 0
         changed = {
@@ -267,7 +265,7 @@ class Fetcher:
             if position is not None:
                 position.replica = -1
                 position.not_before_ms = self.client.now.monotonic_ms + wait_ms
-        self.client.after(wait_ms, _nothing)
+        self.client.advance_in(wait_ms)
 
     def _take(
         self,
@@ -291,13 +289,12 @@ class Fetcher:
         elif data.error_code != ErrorCode.NONE:
             position.replica = -1
             position.not_before_ms = self.client.now.monotonic_ms + _RETRY_MS
-            self.client.after(_RETRY_MS, _nothing)
+            self.client.advance_in(_RETRY_MS)
             self.client.refresh_soon()
         elif data.preferred_read_replica >= 0:
             position.replica = data.preferred_read_replica
         else:
             position.high_watermark = data.high_watermark
-            position.log_start_offset = data.log_start_offset
             if data.records:
                 self._unpack(topic, partition, position, data)
 
@@ -309,7 +306,7 @@ class Fetcher:
         except RecordsError as error:
             self.errors.append(((topic, partition), int(ErrorCode.CORRUPT_MESSAGE), str(error)))
             position.not_before_ms = self.client.now.monotonic_ms + _RETRY_MS
-            self.client.after(_RETRY_MS, _nothing)
+            self.client.advance_in(_RETRY_MS)
         if not position.buffered:
             position.next_offset = position.fetch_offset
 
@@ -337,7 +334,3 @@ def unpack(
                 for record in batch_records(records, batch)
             ]
         yield batch.next_offset, consumed
-
-
-def _nothing() -> None:
-    """A timer that does nothing itself. After it, the client runs `_advance`."""

@@ -16,6 +16,7 @@ from enum import StrEnum
 from typing import Final, Protocol
 
 from tautolog.core.errors import ErrorCode
+from tautolog.core.groups.classic.subscription import read_assignment, write_assignment
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.api_keys import FIND_COORDINATOR, HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, SYNC_GROUP
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
@@ -27,14 +28,8 @@ from tautolog.core.timers import Timer
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.assignors import ASSIGNORS, COOPERATIVE
 from tautolog.sim.clients.cluster import ClusterClient
-from tautolog.sim.clients.link import Address, Outcome
-from tautolog.sim.clients.protocol import (
-    Subscription,
-    read_assignment,
-    read_subscription,
-    write_assignment,
-    write_subscription,
-)
+from tautolog.sim.clients.link import Destination, Outcome
+from tautolog.sim.clients.protocol import VERSION, Subscription, read_subscription, write_subscription
 
 JOIN_GRACE_MS: Final = 5000
 """The timeout of a JoinGroup request is the rebalance timeout and this time, as in Kafka's consumer."""
@@ -99,7 +94,7 @@ class Membership:
         self.assigned_generation = -1
         """The generation of its last assignment, or -1 while it joins. Only with this one it can commit, as in Kafka's consumer."""
         self.protocol = ""
-        self.coordinator: Address | None = None
+        self.coordinator: Destination | None = None
         self._finding = False
         self._attempt = 0
         self._epoch = 0
@@ -155,7 +150,7 @@ class Membership:
         if isinstance(outcome, FindCoordinatorResponse):
             told = outcome.coordinators[0] if outcome.coordinators else outcome
             if told.error_code == ErrorCode.NONE:
-                self.coordinator = Address(told.host, told.port, "group")
+                self.coordinator = Destination(told.host, told.port, "group")
                 self._attempt = 0
                 return
         self._pause()
@@ -183,7 +178,7 @@ class Membership:
         self._epoch += 1
         self.phase = Phase.UNJOINED
 
-    def _join(self, coordinator: Address) -> None:
+    def _join(self, coordinator: Destination) -> None:
         self._rejoin = False
         owned = self.owner.before_join()
         self.assigned_generation = -1
@@ -191,7 +186,7 @@ class Membership:
         self._epoch += 1
         epoch = self._epoch
         self.phase = Phase.JOINING
-        subscription = Subscription(self.topics, None, owned, self.generation)
+        subscription = Subscription(self.topics, owned, self.generation)
         protocols = [JoinGroupRequestProtocol(name, write_subscription(subscription)) for name in self.assignors]
 
         def request(version: int) -> Message:
@@ -215,7 +210,7 @@ class Membership:
             timeout_ms=wait_ms,
         )
 
-    def _joined(self, coordinator: Address, epoch: int, outcome: Outcome) -> None:
+    def _joined(self, coordinator: Destination, epoch: int, outcome: Outcome) -> None:
         if epoch != self._epoch:
             return
         if not isinstance(outcome, JoinGroupResponse):
@@ -246,9 +241,9 @@ class Membership:
         known = self.client.topics
         counts = {topic: len(known[topic].leaders) for topic in topics if topic in known and known[topic].error == 0}
         given = ASSIGNORS[self.protocol](members, counts)
-        return [SyncGroupRequestAssignment(member, write_assignment(given[member])) for member in members]
+        return [SyncGroupRequestAssignment(member, write_assignment(VERSION, given[member])) for member in members]
 
-    def _sync(self, coordinator: Address, assignments: list[SyncGroupRequestAssignment]) -> None:
+    def _sync(self, coordinator: Destination, assignments: list[SyncGroupRequestAssignment]) -> None:
         self.phase = Phase.SYNCING
         epoch = self._epoch
 
@@ -283,7 +278,7 @@ class Membership:
         self.assigned_generation = self.generation
         self._heard_ms = self.client.now.monotonic_ms
         self._beat_later()
-        given_up = self.owner.on_assigned(read_assignment(outcome.assignment))
+        given_up = self.owner.on_assigned(read_assignment(bytes(outcome.assignment)))
         if given_up:
             self._rejoin = True
 

@@ -1,6 +1,6 @@
 """The base of all clients: connections, version negotiation, and one result for each request.
 
-A client uses no socket. It puts `Send(Address, Request)` into its outbox, and the process that runs it opens the connection. The
+A client uses no socket. It puts `Send(Destination, Request)` into its outbox, and the process that runs it opens the connection. The
 client then receives `Reply(token, message)` for each answer, and `Lost(reason)` when the connection ends. The first request on a
 new connection is ApiVersions. Other requests wait for its answer, and use the highest version that both sides support. Each call
 ends exactly once: with an answer, or with a `Failure` that says whether the request may have reached the broker.
@@ -31,7 +31,6 @@ SPOKEN: Final[Mapping[int, tuple[int, int]]] = api_keys.VERSIONS | {
     api_keys.INIT_PRODUCER_ID: (0, 5),
     api_keys.ADD_PARTITIONS_TO_TXN: (0, 3),
     api_keys.TXN_OFFSET_COMMIT: (0, 5),
-    api_keys.DELETE_GROUPS: (0, 2),
     api_keys.CONSUMER_GROUP_HEARTBEAT: (1, 1),  # from version 1 the client chooses its member id
     api_keys.SHARE_FETCH: (2, 2),
     api_keys.SHARE_ACKNOWLEDGE: (2, 2),
@@ -39,8 +38,8 @@ SPOKEN: Final[Mapping[int, tuple[int, int]]] = api_keys.VERSIONS | {
 """By API key: the lowest and the highest version that these clients support. They support all, except in the listed APIs."""
 
 
-class Address(NamedTuple):
-    """The target of a connection. Addresses with different lanes use different connections to the same endpoint."""
+class Destination(NamedTuple):
+    """The target of a connection. Destinations with different lanes use different connections to the same endpoint."""
 
     host: str
     port: int
@@ -56,7 +55,7 @@ class Lost(NamedTuple):
 class Hangup(NamedTuple):
     """Close the connection to this address."""
 
-    to: Address
+    to: Destination
 
 
 class Failure(NamedTuple):
@@ -78,7 +77,7 @@ class Call:
 
     __slots__ = ("address", "answered", "build", "finish", "highest", "key", "sent", "timer")
 
-    def __init__(self, address: Address, key: int, build: Build, finish: Finish) -> None:
+    def __init__(self, address: Destination, key: int, build: Build, finish: Finish) -> None:
         self.address = address
         self.key = key
         self.build = build
@@ -123,7 +122,7 @@ class ClientNode:
         self.timed_out = 0
         """The number of requests without an answer in time. It excludes requests that waited for other members of a group."""
         self._speaks = {**SPOKEN, **(speaks or {})}
-        self._lines: dict[Address, _Line] = {}
+        self._lines: dict[Destination, _Line] = {}
         self._calls: dict[int, Call] = {}
         self._correlation = 0
 
@@ -134,7 +133,7 @@ class ClientNode:
         self.now = now
         self._begin()
 
-    def receive(self, now: Instant, sender: Address, message: Reply | Lost) -> None:
+    def receive(self, now: Instant, sender: Destination, message: Reply | Lost) -> None:
         """Handle an answer, or the end of a connection."""
         self.now = now
         if isinstance(message, Lost):
@@ -166,6 +165,10 @@ class ClientNode:
         """Run `action` in `delay_ms`."""
         return self.timers.at(self.now.monotonic_ms + delay_ms, action)
 
+    def advance_in(self, delay_ms: int) -> None:
+        """Make sure that there is a step in `delay_ms`. Like every step, it ends with `_advance`."""
+        self.after(delay_ms, lambda: None)
+
     def backoff_ms(self, attempt: int, *, base: int = 100, most: int = 1000) -> int:
         """The exponential backoff before the next attempt, with 20 % jitter (KIP-580)."""
         full = min(most, base << min(attempt, 16))
@@ -173,7 +176,7 @@ class ClientNode:
 
     def call(
         self,
-        address: Address,
+        address: Destination,
         key: int,
         build: Build,
         finish: Finish,
@@ -213,7 +216,7 @@ class ClientNode:
 
     # connections and versions
 
-    def _ask_versions(self, address: Address, line: _Line, version: int) -> None:
+    def _ask_versions(self, address: Destination, line: _Line, version: int) -> None:
         body = ApiVersionsRequest(client_software_name="tautolog", client_software_version="1")
         self._correlation += 1
         number = self._correlation
@@ -224,7 +227,7 @@ class ClientNode:
         line.pending.append(number)
         self.outbox.append(Send(address, Request(API_VERSIONS, version, self.client_id, body, number)))
 
-    def _learned(self, address: Address, line: _Line, outcome: Outcome) -> None:
+    def _learned(self, address: Destination, line: _Line, outcome: Outcome) -> None:
         if not isinstance(outcome, ApiVersionsResponse):
             return  # the connection has ended, and `_drop` ends its requests
         offered = {api.api_key: (api.min_version, api.max_version) for api in outcome.api_keys}
@@ -274,13 +277,13 @@ class ClientNode:
             self.timed_out += not any(self._calls[other].key in WAIT_FOR_MEMBERS for other in pending)
             self.hang_up(call.address, "timed out")
 
-    def hang_up(self, address: Address, reason: str = "closed here") -> None:
+    def hang_up(self, address: Destination, reason: str = "closed here") -> None:
         """Close a connection. Its requests fail."""
         if address in self._lines:
             self.outbox.append(Hangup(address))
             self._drop(address, reason)
 
-    def _drop(self, address: Address, reason: str) -> None:
+    def _drop(self, address: Destination, reason: str) -> None:
         line = self._lines.pop(address, None)
         if line is None:
             return

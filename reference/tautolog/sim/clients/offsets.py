@@ -30,9 +30,9 @@ from tautolog.core.messages.offset_fetch import (
     OffsetFetchRequestTopics,
     OffsetFetchResponse,
 )
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.topic_partition import TopicPartition, by_topic_name
 from tautolog.sim.clients.cluster import ClusterClient
-from tautolog.sim.clients.link import Address, Failure, Outcome
+from tautolog.sim.clients.link import Destination, Failure, Outcome
 
 if TYPE_CHECKING:
     from tautolog.sim.clients.group import Membership
@@ -42,14 +42,6 @@ UNKNOWN: Final = int(ErrorCode.UNKNOWN_SERVER_ERROR)
 Found: TypeAlias = Callable[[list[TopicPartition], dict[TopicPartition, int] | None], None]
 Listed: TypeAlias = Callable[[list[TopicPartition], dict[TopicPartition, int]], None]
 Answered: TypeAlias = Callable[[Outcome, int], None]
-
-
-def by_topic(partitions: list[TopicPartition]) -> dict[str, list[int]]:
-    """Group partition numbers by topic, in the order of the first partition of each topic."""
-    topics: dict[str, list[int]] = {}
-    for topic, partition in partitions:
-        topics.setdefault(topic, []).append(partition)
-    return topics
 
 
 class OffsetCalls:
@@ -67,7 +59,7 @@ class OffsetCalls:
         view = self._client.topics.get(topic)
         return ZERO_UUID if view is None else view.topic_id
 
-    def _coordinator(self) -> Address | None:
+    def _coordinator(self) -> Destination | None:
         membership = self._membership
         assert membership is not None
         if membership.coordinator is None:
@@ -84,7 +76,7 @@ class OffsetCalls:
             return False
         assert self._membership is not None
         group_id = self._membership.group_id
-        topics = by_topic(partitions)
+        topics = by_topic_name(partitions)
         ids = {topic: self._topic_id(topic) for topic in topics}
 
         def request(version: int) -> Message:
@@ -144,7 +136,7 @@ class OffsetCalls:
             return False
         assert self._membership is not None
         membership = self._membership
-        topics = by_topic(list(offsets))
+        topics = by_topic_name(offsets)
         ids = {topic: self._topic_id(topic) for topic in topics}
 
         def request(version: int) -> Message:
@@ -168,11 +160,13 @@ class OffsetCalls:
         )
         return True
 
-    def list_offsets(self, leader: Address, partitions: list[TopicPartition], timestamp: int, listed: Listed) -> None:
+    def list_offsets(
+        self, leader: Destination, partitions: list[TopicPartition], timestamp: int, listed: Listed
+    ) -> None:
         """Ask a leader for the offsets at a timestamp (-1 the end, -2 the start). `listed` gets those without an error."""
         entries = [
             ListOffsetsTopic(topic, [ListOffsetsPartition(number, -1, timestamp) for number in numbers])
-            for topic, numbers in by_topic(partitions).items()
+            for topic, numbers in by_topic_name(partitions).items()
         ]
 
         def finish(outcome: Outcome) -> None:

@@ -13,7 +13,7 @@ from typing import Any, cast
 from tautolog.core.errors import ErrorCode, InvariantBroken
 from tautolog.core.messages.api_keys import API_VERSIONS, PRODUCE
 from tautolog.core.node import Reply, Request, Send
-from tautolog.sim.clients.link import Address, Hangup, Lost
+from tautolog.sim.clients.link import Destination, Hangup, Lost
 from tautolog.sim.machine import Machine
 from tautolog.sim.process import NodeFailed, Process, State
 from tautolog.wire.codec import decode_response, encode_request
@@ -22,7 +22,7 @@ from tautolog.wire.codec import decode_response, encode_request
 class _Connection(asyncio.Protocol):
     """A client's side of one connection."""
 
-    def __init__(self, process: ClientProcess, address: Address) -> None:
+    def __init__(self, process: ClientProcess, address: Destination) -> None:
         self.address = address
         self.opened = process.loop.create_future()
         self.opened.add_done_callback(self._opened)
@@ -92,7 +92,7 @@ class ClientProcess(Process):
         """The node of the current run; None while the process is down."""
         self.on_step: Callable[[Any], None] = lambda _node: None
         """Called with the node after each of its steps."""
-        self._connections: dict[Address, _Connection] = {}
+        self._connections: dict[Destination, _Connection] = {}
         self._wake: asyncio.TimerHandle | None = None
         self._wake_ms = 0
 

@@ -30,7 +30,7 @@ from tautolog.core.records.record import Record, build
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.batches import Batch, Delivery, Header, Lane, Pending, murmur2
 from tautolog.sim.clients.cluster import ClusterClient
-from tautolog.sim.clients.link import Address, Failure, Outcome
+from tautolog.sim.clients.link import Destination, Failure, Outcome
 
 _LAST_EPOCH: Final = 32_766
 
@@ -113,7 +113,7 @@ class Producer(ClusterClient):
         self._asking_id = False
         self._lanes: dict[TopicPartition, Lane] = {}
         self._unplaced: list[Pending] = []
-        self._requests: dict[Address, int] = {}
+        self._requests: dict[Destination, int] = {}
         self._deliveries: list[Delivery] = []
         self._ticket = 0
         self._sticky: dict[str, int] = {}
@@ -135,7 +135,7 @@ class Producer(ClusterClient):
         self._ticket += 1
         deadline_ms = now.monotonic_ms + self.delivery_timeout_ms
         record = Pending(self._ticket, topic, partition, key, value, headers, now.wall_ms, deadline_ms)
-        self.timers.at(deadline_ms, self._nothing)
+        self.advance_in(self.delivery_timeout_ms)
         self.want(topic)
         if not self._place(record):
             self._unplaced.append(record)
@@ -184,7 +184,7 @@ class Producer(ClusterClient):
         if lane.open is not opened:
             self._sticky.pop(record.topic, None)
             if self.linger_ms:
-                self.after(self.linger_ms, self._nothing)
+                self.advance_in(self.linger_ms)
         return True
 
     def _sticky_partition(self, topic: str, partitions: int) -> int:
@@ -193,9 +193,6 @@ class Producer(ClusterClient):
         if not 0 <= partition < partitions:
             partition = self._sticky[topic] = self.chance.below(partitions)
         return partition
-
-    def _nothing(self) -> None:
-        """A timer that does nothing itself. After it, the client runs `_advance`."""
 
     def _metadata_changed(self) -> None:
         waiting, self._unplaced = self._unplaced, []
@@ -209,7 +206,7 @@ class Producer(ClusterClient):
         self._expire()
         if self.idempotent and not self._have_id():
             return
-        ready: dict[Address, list[tuple[Lane, Batch]]] = {}
+        ready: dict[Destination, list[tuple[Lane, Batch]]] = {}
         again = True
         while again:
             ready.clear()
@@ -262,7 +259,7 @@ class Producer(ClusterClient):
         else:
             self.epoch += 1
 
-    def _produce(self, address: Address, batches: list[tuple[Lane, Batch]]) -> None:
+    def _produce(self, address: Destination, batches: list[tuple[Lane, Batch]]) -> None:
         topics: dict[str, list[PartitionProduceData]] = {}
         for lane, batch in batches:
             lane.queue.popleft()
@@ -297,7 +294,7 @@ class Producer(ClusterClient):
     # answers
 
     def _produced(
-        self, address: Address, batches: list[tuple[Lane, Batch]], by_id: Mapping[bytes, str], outcome: Outcome
+        self, address: Destination, batches: list[tuple[Lane, Batch]], by_id: Mapping[bytes, str], outcome: Outcome
     ) -> None:
         self._requests[address] -= 1
         for lane, batch in batches:
@@ -376,7 +373,7 @@ class Producer(ClusterClient):
         wait_ms = self.backoff_ms(batch.attempts - 1)
         batch.not_before_ms = self.now.monotonic_ms + wait_ms
         lane.put_back(batch)
-        self.after(wait_ms, self._nothing)
+        self.advance_in(wait_ms)
         if lane.restart and not lane.in_flight:
             lane.restart = False
             for queued in lane.queue:

@@ -23,7 +23,7 @@ from tautolog.core.share.in_flight import Answer
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.fetching import Consumed, unpack
-from tautolog.sim.clients.link import Address, Failure, Outcome
+from tautolog.sim.clients.link import Destination, Failure, Outcome
 
 MAX_WAIT_MS: Final = 500
 
@@ -36,13 +36,13 @@ class Acquired(NamedTuple):
 
     record: Consumed
     deliveries: int
-    broker: Address
+    broker: Destination
 
 
 class Sent(NamedTuple):
     """A request has begun. It has answers, and asks for records of `partitions`."""
 
-    broker: Address
+    broker: Destination
     partitions: Sequence[int]
     answers: Answers
 
@@ -58,7 +58,7 @@ class Ended(NamedTuple):
 
 @attrs.define
 class _Session:
-    broker: Address
+    broker: Destination
     epoch: int = INITIAL_EPOCH
     busy: bool = False
     partitions: Sequence[int] = ()
@@ -92,7 +92,7 @@ class ShareConsumer(ClusterClient):
         self._member_id = chance.uuid().hex()
         self._member_epoch = 0
         self._assigned: list[int] = []
-        self._sessions: dict[Address, _Session] = {}
+        self._sessions: dict[Destination, _Session] = {}
         self._events: list[Sent | Ended] = []
 
     def take(self) -> list[Sent | Ended]:
@@ -142,15 +142,15 @@ class ShareConsumer(ClusterClient):
     def _found(self, outcome: Outcome) -> None:
         if isinstance(outcome, FindCoordinatorResponse) and not (told := outcome.coordinators[0]).error_code:
             # with the subscription, the answer has the assignment: the last one may be lost
-            self._beat(Address(told.host, told.port, "group"), [self.topic])
+            self._beat(Destination(told.host, told.port, "group"), [self.topic])
         else:
             self._find_later()
 
-    def _beat(self, coordinator: Address, topics: list[str] | None = None) -> None:
+    def _beat(self, coordinator: Destination, topics: list[str] | None = None) -> None:
         body = ShareGroupHeartbeatRequest(self.group_id, self._member_id, self._member_epoch, None, topics)
         self.call(coordinator, SHARE_GROUP_HEARTBEAT, lambda _: body, partial(self._beat_answered, coordinator))
 
-    def _beat_answered(self, coordinator: Address, outcome: Outcome) -> None:
+    def _beat_answered(self, coordinator: Destination, outcome: Outcome) -> None:
         if not isinstance(outcome, ShareGroupHeartbeatResponse):
             self._find_later()
         elif outcome.error_code:

@@ -19,7 +19,7 @@ from tautolog.core.messages.streams_group_heartbeat import (
     TopicInfo,
     Topology,
 )
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.topic_partition import TopicPartition, by_topic_name
 from tautolog.sim.clients.consumer_membership import ConsumerMembership
 
 
@@ -67,7 +67,4 @@ def _tasks(ids: Iterable[Any]) -> tuple[TopicPartition, ...]:
 
 
 def _ids(tasks: Iterable[TopicPartition]) -> list[StreamsGroupHeartbeatRequestTaskIds]:
-    indexes: dict[str, list[int]] = {}
-    for topic, index in tasks:
-        indexes.setdefault(topic, []).append(index)
-    return [StreamsGroupHeartbeatRequestTaskIds(*item) for item in indexes.items()]
+    return [StreamsGroupHeartbeatRequestTaskIds(*item) for item in by_topic_name(tasks).items()]

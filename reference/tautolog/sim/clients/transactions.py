@@ -43,10 +43,9 @@ from tautolog.core.messages.txn_offset_commit import (
     TxnOffsetCommitResponse,
 )
 from tautolog.core.ports import Chance, Instant
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.topic_partition import TopicPartition, by_topic_name
 from tautolog.sim.clients.batches import Batch, Lane
-from tautolog.sim.clients.link import Address, Failure, Outcome
-from tautolog.sim.clients.offsets import by_topic
+from tautolog.sim.clients.link import Destination, Failure, Outcome
 from tautolog.sim.clients.producer import Producer
 
 _GROUP, _TRANSACTION = 0, 1
@@ -138,7 +137,7 @@ class TransactionalProducer(Producer):
         self._perhaps_late = False
         """Whether a request had no answer. It may still arrive, and version 1 takes it for one of the next transaction."""
         self._busy = False
-        self._coordinators: dict[tuple[int, str], Address] = {}
+        self._coordinators: dict[tuple[int, str], Destination] = {}
         self._ended: list[Ended] = []
 
     # for the application
@@ -256,7 +255,7 @@ class TransactionalProducer(Producer):
 
     def _announce(self, partitions: list[TopicPartition]) -> None:
         """Add partitions to the transaction. Only version 1 needs this."""
-        topics = [AddPartitionsToTxnTopic(*topic) for topic in by_topic(partitions).items()]
+        topics = [AddPartitionsToTxnTopic(*topic) for topic in by_topic_name(partitions).items()]
         body = AddPartitionsToTxnRequest([], self._name, self.producer_id, self.epoch, topics)
 
         def added(result: _Result) -> None:
@@ -271,7 +270,7 @@ class TransactionalProducer(Producer):
             TxnOffsetCommitRequestTopic(
                 topic, partitions=[TxnOffsetCommitRequestPartition(index, offsets[topic, index]) for index in indexes]
             )
-            for topic, indexes in by_topic(list(offsets)).items()
+            for topic, indexes in by_topic_name(offsets).items()
         ]
         identity = self.producer_id, self.epoch
         body = TxnOffsetCommitRequest(self._name, group_id, *identity, generation, member_id, None, topics)
@@ -356,7 +355,7 @@ class TransactionalProducer(Producer):
     def _found(self, question: _Question, outcome: Outcome) -> None:
         if isinstance(outcome, FindCoordinatorResponse) and not outcome.coordinators[0].error_code:
             found = outcome.coordinators[0]
-            self._coordinators[question.coordinator] = Address(found.host, found.port, self.lane)
+            self._coordinators[question.coordinator] = Destination(found.host, found.port, self.lane)
             self._send_question(question)
         else:
             self._turn += 1

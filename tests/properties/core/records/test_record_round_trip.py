@@ -7,7 +7,7 @@ from kafka.record.default_records import DefaultRecordBatch, DefaultRecordBatchB
 from tautolog.core.records.batch import batches, check, parse
 from tautolog.core.records.control import ControlType, EndMarker, build_end_marker, read_end_marker
 from tautolog.core.records.record import Record, build, records
-from tautolog.core.records.varint import read_unsigned, read_varint, varint_size, write_unsigned, write_varint
+from tautolog.core.records.varint import read_unsigned, read_varint, write_unsigned, write_varint
 
 INT64 = st.integers(-(2**63), 2**63 - 1)
 TIMES = st.integers(-1, 2**48) | st.integers(0, 50)
@@ -47,7 +47,6 @@ def test_signed_varint(value):
     out = bytearray(b"x")
     write_varint(out, value)
     assert read_varint(out, 1) == (value, len(out))
-    assert varint_size(value) == len(out) - 1
 
 
 @given(st.integers(0, 2**64 - 1))

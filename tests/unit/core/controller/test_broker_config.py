@@ -12,7 +12,6 @@ def test_defaults_are_those_of_kafka():
     assert config.get_bool("auto.create.topics.enable") is True
     assert config.get_str("group.consumer.migration.policy") == "bidirectional"
     assert config.get_list("group.consumer.assignors") == ["uniform", "range"]
-    assert config.get_float("log.cleaner.min.cleanable.ratio") == 0.5
     assert config.get_int("group.initial.rebalance.delay.ms") == 3000
 
 

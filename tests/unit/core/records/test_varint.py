@@ -8,7 +8,6 @@ from tautolog.core.records.varint import (
     read_compact_string,
     read_unsigned,
     read_varint,
-    varint_size,
     write_compact_bytes,
     write_compact_string,
     write_unsigned,
@@ -26,7 +25,6 @@ def test_signed_varint(value, raw):
     write_varint(out, value)
     assert out.hex() == raw
     assert read_varint(out, 0) == (value, len(out))
-    assert varint_size(value) == len(out)
 
 
 @pytest.mark.parametrize(("value", "raw"), [(0, "00"), (127, "7f"), (128, "8001"), (2**64 - 1, "ffffffffffffffffff01")])

@@ -8,9 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from struct import error, pack, unpack_from
+from typing import Final
 
 from tautolog.core.groups.reader import Reader
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.groups.records import pack_string
+from tautolog.core.topic_partition import TopicPartition, by_topic_name
+
+NO_USER_DATA: Final = b"\xff\xff\xff\xff"
 
 
 def topics_of(metadata: bytes) -> list[str] | None:
@@ -52,7 +56,7 @@ def owned_by(metadata: bytes) -> list[TopicPartition]:
     for _ in range(reader.count()):
         reader.string()
     reader.user_data()
-    return _partitions(reader)
+    return read_partitions(reader)
 
 
 def read_assignment(assignment: bytes) -> list[TopicPartition]:
@@ -65,22 +69,23 @@ def read_assignment(assignment: bytes) -> list[TopicPartition]:
     if not assignment:
         return []
     reader.version()
-    return _partitions(reader)
+    return read_partitions(reader)
 
 
 def write_assignment(version: int, partitions: Iterable[TopicPartition]) -> bytes:
     """Encode an assignment (`ConsumerProtocolAssignment`)."""
-    topics: dict[str, list[int]] = {}
-    for name, index in partitions:
-        topics.setdefault(name, []).append(index)
-    parts = [pack(">hi", version, len(topics))]
-    for name, indexes in topics.items():
-        raw = name.encode()
-        parts += (pack(">h", len(raw)), raw, pack(f">i{len(indexes)}i", len(indexes), *indexes))
-    return b"".join([*parts, b"\xff\xff\xff\xff"])
+    return pack(">h", version) + pack_partitions(partitions) + NO_USER_DATA
 
 
-def _partitions(reader: Reader) -> list[TopicPartition]:
+def pack_partitions(partitions: Iterable[TopicPartition]) -> bytes:
+    """Encode the partitions in an assignment or a subscription."""
+    topics = by_topic_name(partitions)
+    parts = [pack_string(name) + pack(f">i{len(indexes)}i", len(indexes), *indexes) for name, indexes in topics.items()]
+    return pack(">i", len(parts)) + b"".join(parts)
+
+
+def read_partitions(reader: Reader) -> list[TopicPartition]:
+    """Decode the partitions in an assignment or a subscription."""
     partitions = []
     for _ in range(reader.count()):
         name = reader.string()
