@@ -59,8 +59,10 @@ INTERNAL = {
 HEAD = """\
 # Python modules
 
-Only the packages in this table are public. This page describes the names that programs use. The other modules of `tautolog`, such as
-`core`, `net` and `sim`, can change in any release. The page is generated from the docstrings by `python -m tools`.
+Only the packages in this table are public, and in them the names on this page, those that other pages import, and those that a module
+exports with `__all__`. They [keep working](../how-to/upgrade-a-cluster.md#what-keeps-working) in later releases. All other modules, such as
+`tautolog.core`, `tautolog.sim` and `tautolog_checkers.report`, can change in any release. The page is generated from the docstrings by
+`python -m tools`.
 """
 SECTION = re.compile(r"^(Args|Attributes|Returns|Yields|Raises):\n((?: {4}.*\n?)+)", re.MULTILINE)
 WIDTH = 100

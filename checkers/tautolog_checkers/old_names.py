@@ -72,7 +72,7 @@ class _Profile(rules.Rules):
         owes: bool = False,  # noqa: FBT001, FBT002  # as released
     ) -> None:
         super().__init__(name, forbidden, in_flight, transactional, owes)
-        vars(self).update(expected=expected, owes=owes)
+        vars(self).update(expected=expected)
 
 
 def _check_delivery(history: History, *, allowed: frozenset[str] = frozenset()) -> Verdict:
@@ -105,6 +105,9 @@ check_history = _accepting(checker.check_history, profile="rules")
 
 _rename(Anomaly, anomaly="name")
 _rename(Verdict, profile="rules", findings="examples", stuck="last_states")
+_rename(rules.Rules, owes="processes_all")
+_rules: Any = rules.Rules
+_rules.expected = frozenset()
 _verdict: Any = Verdict
 _verdict.stuck = property(lambda self: tuple(state.text for state in self.last_states))
 _verdict.as_json = _with_profile(Verdict.as_json)

@@ -185,7 +185,7 @@ class _Search(ConfigurationSearch):
         if returns:
             return self.ret(op)
         if op.known or not self._model.readonly(op):
-            self.call(op)
+            self.call(op if op.known else op.forget())  # a copy, because an open operation gets its result later
         return True
 
     def fork(self) -> _Search:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from tautolog_checkers import Verdict
+
 
 class OldResult:
     """The base class of `Result`."""
@@ -12,7 +14,11 @@ class OldResult:
 
     reason = property(lambda self: self.verdict.reason)
     operations = property(lambda self: self.verdict.operations)
-    verdicts = property(lambda self: (self.verdict,))
+
+    @property
+    def verdicts(self: Any) -> tuple[Verdict, ...]:
+        """The verdict of each checker. Today there is one."""
+        return (self.verdict,)
 
     @property
     def replay(self: Any) -> str:

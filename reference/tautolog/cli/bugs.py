@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tautolog.cli import old_names, printing
+from tautolog.cli import old_names, option_types, printing
 from tautolog.cli.errors import DONE, Usage
 from tautolog.cli.models import events, write
 from tautolog.cli.printing import show, show_json
@@ -22,7 +22,9 @@ if TYPE_CHECKING:
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.argument("fix", required=False, metavar="[FIX]")
-@click.option("--html", "page", metavar="OUT", type=click.Path(path_type=Path), help="Write the trace as an HTML page.")
+@click.option(
+    "--html", "page", metavar="OUT", type=option_types.Path(path_type=Path), help="Write the trace as an HTML page."
+)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 def bugs(fix: str | None, *, page: Path | None, as_json: bool) -> int:
     """List the historical bugs. With FIX, describe the bug that this fix prevents, and find its shortest trace."""

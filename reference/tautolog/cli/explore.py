@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tautolog.cli import old_names, printing
+from tautolog.cli import old_names, option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.models import events, load_model, parse_bounds, sentences, write
 from tautolog.cli.printing import count, show, show_json
@@ -39,9 +39,11 @@ STEPS = 100
 @click.option("--walk", metavar="SEED", type=int, help="Print a random trace instead of a search.")
 @click.option("--steps", type=click.IntRange(1), metavar="N", help="Length of the random trace. Default: 100.")
 @click.option(
-    "--html", "page", metavar="OUT", type=click.Path(path_type=Path), help="Write the result as an HTML page."
+    "--html", "page", metavar="OUT", type=option_types.Path(path_type=Path), help="Write the result as an HTML page."
 )
-@click.option("--trace", "out", metavar="OUT", type=click.Path(path_type=Path), help="Write the trace for `conform`.")
+@click.option(
+    "--trace", "out", metavar="OUT", type=option_types.Path(path_type=Path), help="Write the trace for `conform`."
+)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 def explore(
     model: str,

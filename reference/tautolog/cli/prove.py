@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import os
 import sys
 from collections.abc import Iterator
@@ -12,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tautolog.cli import old_names, printing
+from tautolog.cli import old_names, option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.models import events, load_model
 from tautolog.cli.printing import show, show_json
@@ -30,7 +29,7 @@ if TYPE_CHECKING:
 @click.option(
     "--smtlib",
     metavar="DIR",
-    type=click.Path(path_type=Path),
+    type=option_types.Path(path_type=Path),
     help="Also write each obligation as an SMT-LIB file to this folder.",
 )
 @click.option(
@@ -41,7 +40,7 @@ if TYPE_CHECKING:
 )
 @click.option(
     "--timeout",
-    type=click.FloatRange(0.001, 1e6),
+    type=option_types.Amount("seconds", 0.001, 1e6),
     default=30.0,
     show_default=True,
     help="Time limit for one query in seconds.",
@@ -61,8 +60,6 @@ def prove(
 
     Exit codes: 0 proved, 1 there is a counterexample, 2 the solver found no answer.
     """
-    if math.isnan(timeout):
-        raise Usage("--timeout nan: expected a number of seconds")
     try:
         from tautolog_modelcheck.prove import obligations
     except ImportError as error:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.printing import count
 
@@ -103,7 +103,7 @@ class Totals:
 @click.option(
     "--out",
     metavar="DIR",
-    type=click.Path(path_type=Path),
+    type=option_types.Path(path_type=Path),
     help=f"Write each history to DIR/SEED.jsonl.  [default: only runs that do not hold, to {FALLBACK}]",
 )
 @click.option("--jobs", type=click.IntRange(1, 1024), default=1, show_default=True, help="Number of processes.")
@@ -129,7 +129,7 @@ class Totals:
 @click.option(
     "--trace",
     metavar="DIR",
-    type=click.Path(path_type=Path),
+    type=option_types.Path(path_type=Path),
     help="Write what happened as events of the models, to DIR/SEED-MODEL.jsonl. 'tautolog conform' checks these files.",
 )
 @click.option("--doublecheck", is_flag=True, help="Run each seed in two processes, and compare the runs.")

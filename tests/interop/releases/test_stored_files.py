@@ -1,0 +1,104 @@
+"""The files that each release wrote open whole. The worker's stores are in `tests/interop/worker/test_stored_state.py`."""
+
+import json
+import tarfile
+
+import pytest
+from tools.releases import STORED, outputs
+
+from support.command import command
+from tautolog_spec.models import MODULES
+
+ORDERS = {(f"key {number}", f"order {number}") for number in range(20)}
+
+
+def each(name):
+    found = sorted(STORED.glob(f"*/{name}"))
+    assert found
+    return pytest.mark.parametrize("file", found, ids=lambda file: file.parent.name)
+
+
+def unpack(file, folder):
+    with tarfile.open(file) as archive:
+        archive.extractall(folder, filter="data")
+
+
+def document(*arguments):
+    return json.loads(command(*arguments, "--json")[1])
+
+
+def assert_has_the_orders(topic, *bootstrap):
+    lines = command("consume", topic, "--from", "earliest", "--json", *bootstrap)[1].splitlines()
+    records = list(map(json.loads, lines))
+    assert sorted((record["key"], record["value"]) for record in records) == sorted(ORDERS)
+    assert all("shop" in json.dumps(record["headers"]) for record in records)
+    (described,) = document("topic", "describe", topic, *bootstrap)
+    assert (len(described["partitions"]), described["configs"]["retention.ms"]["value"]) == (2, "-1")
+
+
+@each("holds.jsonl.gz")
+@pytest.mark.parametrize("rules", ["default", "simulation"])
+def test_history_that_held_still_holds(file, rules):
+    assert document("check", file, "--rules", rules)["verdict"] == "holds"
+
+
+@pytest.mark.parametrize("anomaly", ["vanished", "committed-unread"])
+@each("holds.jsonl.gz")
+def test_violated_history_is_still_violated(file, anomaly):
+    (checked,) = document("check", file.with_name(f"{anomaly}.jsonl.gz"))["files"]
+    assert checked["verdict"] == "violated"
+    assert anomaly in checked["forbidden"]
+
+
+@each("traces.tar.xz")
+def test_trace_of_each_model_conforms(file, tmp_path):
+    unpack(file, tmp_path)
+    traces = sorted((tmp_path / "traces").iterdir())
+    assert len(traces) >= 15
+    for trace in traces:
+        assert trace.stem in MODULES
+        code, text = command("conform", trace)
+        events = len(trace.read_text(encoding="utf-8").splitlines()) - 1
+        assert (code, text) == (0, f"{trace}: {events} events, conforms to {trace.stem}\n")
+
+
+@each("traces.tar.xz")
+def test_trace_with_an_impossible_state_is_refused(file, tmp_path):
+    unpack(file, tmp_path)
+    trace = tmp_path / "traces" / "delivery.jsonl"
+    header, first, *_ = map(json.loads, trace.read_text(encoding="utf-8").splitlines())
+    first["state"] = {name: [] for name in first["state"]}
+    trace.write_text(f"{json.dumps(header)}\n{json.dumps(first)}\n", encoding="utf-8")
+    assert command("conform", trace)[0] == 1
+
+
+@each("plan.json")
+def test_plan_shows_its_failure(file, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    replayed = document("replay", file)
+    assert replayed["verdict"] == "violated"
+    assert "vanished" in replayed["anomalies"]
+
+
+@each("orders.backup")
+def test_backup_is_restored(file, broker):
+    bootstrap = ("--bootstrap", broker.bootstrap)
+    topic = f"restored-{file.parent.name}"
+    assert command("restore", file, "--topic", topic, *bootstrap)[0] == 0
+    assert_has_the_orders(topic, *bootstrap)
+
+
+@each("data.tar.xz")
+def test_data_directory_is_served(file, tmp_path, monkeypatch):
+    unpack(file, tmp_path)
+    monkeypatch.chdir(tmp_path)
+    assert document("fsck", "data")[0]["findings"] == []
+    with outputs.broker(filled=False) as (option, _, _):
+        bootstrap = option.split()
+        assert_has_the_orders("orders", *bootstrap)
+        assert document("topic", "describe", "names", *bootstrap)[0]["configs"]["cleanup.policy"]["value"] == "compact"
+        (group,) = document("group", "describe", "billing", *bootstrap)
+        assert [row["committed"] for row in group["partitions"]] == [1, 1]
+        if file.parent.name != "94a5fb4":  # it had no users, ACLs and quotas
+            for kind in ("user", "acl", "quota"):
+                assert "alice" in command(kind, "list", *bootstrap)[1]

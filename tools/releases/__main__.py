@@ -1,0 +1,22 @@
+"""`python -m tools.releases CHECKOUT COMMIT` stores the description of a release, and small files that its own code writes."""
+
+import os
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tools.releases import STORED, commands, files, outputs, python
+
+if __name__ == "__main__":
+    release, target = Path(sys.argv[1]).resolve(), STORED / sys.argv[2]
+    path = os.pathsep.join(str(release / name) for name in ("reference", "spec", "checkers", "files"))
+    if os.environ.get("PYTHONPATH") != path:
+        os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONPATH": path})  # noqa: S606  # this program again
+    target.mkdir(parents=True, exist_ok=True)
+    facts = {*commands.command_line(), *commands.names(), *python.interface(python.offered())}
+    for describe in (outputs.local, outputs.served, outputs.long):
+        with TemporaryDirectory() as folder:
+            facts.update(describe(Path(folder)))
+    (target / "interface.txt").write_text("".join(f"{fact}\n" for fact in sorted(facts)), encoding="utf-8")
+    with TemporaryDirectory() as folder:
+        files.write(Path(folder), target)
