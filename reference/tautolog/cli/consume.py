@@ -45,7 +45,13 @@ from tautolog.client.reading.member import Member, committed_offsets
 @click.option(
     "--partition", "wanted", type=click.IntRange(0), multiple=True, help="Read only this partition. Repeatable."
 )
-@click.option("--isolation", type=click.Choice(["read_uncommitted", "read_committed"]), default="read_uncommitted")
+@click.option(
+    "--isolation",
+    type=click.Choice(["read_uncommitted", "read_committed"]),
+    default="read_uncommitted",
+    show_default=True,
+    help="With read_committed, leave out aborted records, and end before an open transaction.",
+)
 @cluster_options
 def consume(
     topic: str,

@@ -48,7 +48,13 @@ ACKS: Final[dict[str, int]] = {"all": -1, "1": 1, "0": 0}
     show_default=True,
     help="Replicas that must have a record before it is acknowledged.",
 )
-@click.option("--compression", type=click.Choice(["none", "gzip", "snappy", "lz4", "zstd"]), default="none")
+@click.option(
+    "--compression",
+    type=click.Choice(["none", "gzip", "snappy", "lz4", "zstd"]),
+    default="none",
+    show_default=True,
+    help="Codec of the batches.",
+)
 @cluster_options
 def produce(
     topic: str,

@@ -4,9 +4,12 @@ import gzip
 import io
 import time
 
+import click
 import pytest
 
 from tautolog import values
+from tautolog.cli import option_types
+from tautolog.cli.main import tautolog
 from tautolog.client import configs, lines, positions, records
 from tautolog.client.cluster import Cluster
 from tautolog.client.config_files import read_settings
@@ -104,6 +107,29 @@ def test_home_folder_does_not_hide_stored_data(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", "/home/ann")
     (tmp_path / "~/old").mkdir(parents=True)
     assert [values.config("log.dirs", text) for text in ("~/new", "~/old")] == ["/home/ann/new", "~/old"]
+
+
+def parameters(command):
+    yield from ((command.name, parameter) for parameter in command.params)
+    if isinstance(command, click.Group):
+        for name in command.list_commands(None):
+            yield from parameters(command.get_command(None, name))
+
+
+def test_each_option_with_a_path_or_a_unit_reads_it():
+    plain = [
+        (command, one.name)
+        for command, one in parameters(tautolog)
+        if type(one.type).__module__ != option_types.__name__
+        and (
+            isinstance(one.type, click.Path | click.File)
+            or one.metavar in {"FILE", "DIR", "OUT"}
+            or one.name.endswith(("seconds", "_ms", "_mb", "_bytes", "timeout", "interval"))
+        )
+    ]
+    assert plain == []
+    assert option_types.Amount("seconds", 1).convert("5m", None, None) == 300
+    assert option_types.Milliseconds(1).convert("2s", None, None) == 2000
 
 
 @pytest.mark.parametrize("text", ["1767323045", "@1767323045", "20260102030405", "1767323045000000"])
