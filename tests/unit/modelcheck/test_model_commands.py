@@ -5,6 +5,7 @@ import json
 import pytest
 from click.testing import CliRunner
 
+from support.command import command
 from support.small_models import TOKEN
 from tautolog.cli.main import tautolog
 from tautolog_modelcheck.conform.trace_file import emit
@@ -166,7 +167,6 @@ def test_explore_returns_two_at_the_limit():
         (("explore", "replication", "Replica=9", "--symmetric"), "362880 or more permutations, which is too many"),
         (("explore", "replication", "--walk", "1", "--json"), "--json cannot be used with --walk"),
         (("explore", "replication", "--steps", "1"), "--steps needs --walk"),
-        (("prove", "quorum", "--timeout", "nan"), "expected a number of seconds"),
         (("prove", "quorum", "--smtlib", "x", "--bounded", "1"), "cannot be used with --bounded"),
         (("prove", "delivery", "--smtlib", "/dev/null/x"), "/dev/null/x: Not a directory"),
         (("explore", "kip-320", "--bound", "Replica"), "Replica=3; the sorts are Replica, LogSize, MaxRecords"),
@@ -195,3 +195,7 @@ def test_conform_names_the_impossible_line(tmp_path):
     assert "line 10 is impossible in replication: after become_follower" in output
     code, output = run("conform", path, "--without", "KIP_101_TRUNCATE_BY_EPOCH")
     assert (code, output) == (0, f"{path}: 9 events, conforms to replication\n")
+
+
+def test_timeout_must_be_a_number():
+    assert command("prove", "quorum", "--timeout", "nan")[1] == "nan: expected a number of seconds"
