@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import sys
 import time
 from collections import Counter
@@ -381,4 +382,4 @@ def print_result(result: Result, files: dict[str, Path]) -> None:
         for kind, path in files.items():
             printing.line(f"  {kind}: {path}")
         if "plan" in files:
-            printing.line(f"  replay: tautolog replay {files['plan']}")
+            printing.line(f"  replay: tautolog replay {shlex.quote(str(files['plan']))}")
