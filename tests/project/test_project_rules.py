@@ -68,6 +68,7 @@ def test_ignored_warning_without_reason_is_found(line, bare):
     assert (IGNORES.search(line) is not None) is bare
 
 
+@pytest.mark.slow
 def test_every_module_has_a_docstring():
     bare = [
         str(p.relative_to(ROOT))
@@ -85,6 +86,7 @@ def unclear_names(module: str, source: str) -> list[str]:
     return [f"{name}: write {UNCLEAR_NAMES[word]}" for name in names for word in words[name] if word in UNCLEAR_NAMES]
 
 
+@pytest.mark.slow
 def test_names_are_plain():
     found = {
         str(path.relative_to(ROOT)): unclear_names(path.stem, path.read_text(encoding="utf-8"))
@@ -179,6 +181,7 @@ def test_ruff_refuses_clocks_and_random_numbers_in_the_core(line, code):
     assert code in result.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line", ["import tautolog.net\n", "import time\n", "from tautolog.wire import codec\n", "import asyncio\n"]
 )

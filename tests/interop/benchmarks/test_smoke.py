@@ -45,6 +45,7 @@ def assert_table(module, arguments, lines, folder):
         assert all(math.isfinite(figure) for (figure,) in columns.values()), name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("module", TABLES)
 def test_benchmark_measures_its_rows(module, tmp_path):
     assert_table(module, *TABLES[module], tmp_path)

@@ -38,6 +38,7 @@ def finished_demo(tmp_path_factory):
     return folder, demo("--out", str(folder / "out"), folder=folder)
 
 
+@pytest.mark.slow
 def test_demo_holds(finished_demo):
     _, result = finished_demo
     assert result.returncode == 0, result.stdout + result.stderr
@@ -67,6 +68,7 @@ def test_demo_ends_all_its_processes(finished_demo):
     assert running_brokers(folder) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=[pytest.mark.nightly] * (name != "unsynced-ack")) for name in sorted(BREAKS)]
 )
@@ -102,6 +104,7 @@ def test_defect_option_needs_a_single_broker(tmp_path):
     assert (result.returncode, result.stderr.count("\n")) == (64, 1)
 
 
+@pytest.mark.slow
 def test_demo_with_a_single_broker_holds(tmp_path):
     result = demo("--brokers", "1", "--out", str(tmp_path / "out"), folder=tmp_path)
     assert result.returncode == 0, result.stdout + result.stderr

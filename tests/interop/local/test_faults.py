@@ -115,6 +115,7 @@ def assert_holds(measured):
     } == dict.fromkeys(DAMAGE, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fault", [kill_the_leader, pytest.param(pause_the_leader, marks=pytest.mark.nightly), kill_all]
 )
@@ -125,12 +126,14 @@ def test_no_record_is_lost(fault, brokers):
     assert_holds(measured)
 
 
+@pytest.mark.slow
 def test_rolling_restart_fails_no_request(brokers):
     measured = run_with(brokers, restart_each_in_turn, lambda *_: None, orders=2400, rate=400)
     assert (measured.acknowledged, measured.unknown) == (2400, 0)
     assert_holds(measured)
 
 
+@pytest.mark.slow
 def test_no_record_is_lost_if_the_producer_cannot_reach_the_leader(brokers):
     with CountingProxy(3, brokers.address_of) as proxy:
 

@@ -41,6 +41,7 @@ def run(served, line, code=0):
     return result.output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 def test_running_consumer_gets_no_records_while_its_acl_is_deleted(served, protocol):
     topic = f"orders-{protocol}"

@@ -34,6 +34,7 @@ def run(pytester):
     return run
 
 
+@pytest.mark.slow
 def test_each_test_has_its_own_topics_and_settings(run):
     result = run("""
 def names(kafka):
@@ -64,6 +65,7 @@ def test_default_settings_again(kafka):
     result.assert_outcomes(passed=4)
 
 
+@pytest.mark.slow
 def test_kafka_of_a_module_or_a_session_keeps_its_data_and_loses_the_faults_of_a_test(run, pytester):
     pytester.makepyfile(
         test_later="""
@@ -115,6 +117,7 @@ def test_it(kafka):
     result.assert_outcomes(passed=1)
 
 
+@pytest.mark.slow
 def test_failed_test_shows_the_log_and_the_path_of_its_history(run):
     result = run("""
 def test_cluster(kafka_cluster):
@@ -139,6 +142,7 @@ def test_next_one_gets_a_new_cluster(kafka_cluster):
     assert '"f": "kill"' in history
 
 
+@pytest.mark.slow
 def test_wrong_settings_are_explained(run):
     result = run("""
 @pytest.mark.kafka(config=["log.retention.hours"])
@@ -162,6 +166,7 @@ def test_good_one(kafka):
     )
 
 
+@pytest.mark.slow
 def test_each_process_of_xdist_has_its_own_brokers(run, pytester):
     result = run(
         """

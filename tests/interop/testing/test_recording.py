@@ -138,6 +138,7 @@ def test_consumers_may_skip_aborted_records(kafka):
 """
 
 
+@pytest.mark.slow
 def test_what_three_libraries_send_and_get_is_recorded(pytester):
     pytester.makepyfile(TESTS)
     result = pytester.runpytest_subprocess("-p", "no:cacheprovider", "-W", "ignore", timeout=TIMEOUT_S)

@@ -66,6 +66,7 @@ def supervised(broker, tmp_path):
         one.process.communicate()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="it looks for child processes in /proc")
 def test_killed_worker_is_restarted_and_sigterm_ends_all(supervised, tmp_path):
     shop = supervised()
@@ -89,6 +90,7 @@ def test_workers_end_if_their_supervisor_is_killed(supervised):
     wait_for(lambda: shop.left() == [])
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="it looks for child processes in /proc")
 def test_backlog_starts_a_second_worker(supervised, broker):
     env = Environment(broker.bootstrap, partitions=4)
@@ -107,6 +109,7 @@ def test_backlog_starts_a_second_worker(supervised, broker):
     assert b"2 workers instead of 1" in shop.process.stderr.read()
 
 
+@pytest.mark.slow
 def test_metrics_health_and_status(supervised, tmp_path):
     shop = supervised("--metrics", "127.0.0.1:0", "--log-level", "info")
     port = next(

@@ -286,6 +286,7 @@ async def process(order):
 """
 
 
+@pytest.mark.slow
 def test_only_the_message_that_ends_the_process_is_a_dead_letter(serve, tmp_path):
     broker = serve(settings={"group.initial.rebalance.delay.ms": "0", "group.min.session.timeout.ms": "1000"})
     env = Environment(broker.bootstrap)

@@ -54,12 +54,14 @@ def different(got, wanted):
     }  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", range(4))
 def test_anomaly_counts_equal_the_oracle(part):
     for seed in range(part * 500, part * 500 + 500):
         assert disagreement(seed) == {}, seed
 
 
+@pytest.mark.slow
 def test_worker_and_group_anomalies_equal_the_oracle():
     for seed in range(2000):
         assert worker_disagreement(seed) == {}, seed

@@ -77,6 +77,7 @@ def bare(model):
     return adapted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODELS)
 def test_search_agrees_with_the_exhaustive_search(name):
     answers = agree(name, SEARCHED)

@@ -4,6 +4,8 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 CHECKERS = """
 import random
 from support.checker_histories import random_history
@@ -96,9 +98,11 @@ def output_of(script, seed):
     return run.stdout.splitlines()
 
 
+@pytest.mark.slow
 def test_checkers_do_not_depend_on_the_hash_seed():
     assert output_of(CHECKERS, 1) == output_of(CHECKERS, 4242)
 
 
+@pytest.mark.slow
 def test_model_checker_does_not_depend_on_the_hash_seed():
     assert output_of(MODEL_CHECKER, 1) == output_of(MODEL_CHECKER, 4242)

@@ -4,6 +4,7 @@ import itertools
 
 import attrs
 import networkx as nx
+import pytest
 import z3
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -107,6 +108,7 @@ def test_compiled_formulas_have_the_right_value(formula, state):
     assert predicate(proposition)(number) is expected
 
 
+@pytest.mark.slow
 @given(actions(), states())
 @settings(max_examples=200)
 def test_compiled_actions_have_the_right_successors(act, state):

@@ -33,6 +33,7 @@ def test_failing_plan_is_saved_and_fails_again(tmp_path, monkeypatch):
     assert again.output.endswith("this is the same run as before\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("profile", ["calm", "transactions", "share-groups"])
 def test_plan_has_only_clients_of_its_profile(profile):
     @settings(max_examples=2, phases=[Phase.generate], database=None)

@@ -1,6 +1,7 @@
 """Properties of the simulated world: determinism, connections and clocks."""
 
 import attrs
+import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
@@ -14,6 +15,7 @@ QUICK = (Phase.explicit, Phase.generate, Phase.shrink)
 """All phases but `explain`, which is slow, because it traces every line."""
 
 
+@pytest.mark.slow
 @settings(max_examples=4, phases=QUICK)
 @given(seed=st.integers(0, 2**63 - 1), profile=st.sampled_from(["default", "process"]))
 def test_same_seed_gives_the_same_history_and_disk(seed, profile):

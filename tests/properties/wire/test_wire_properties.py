@@ -66,6 +66,7 @@ def attempt(decode, frame):
         return None
 
 
+@pytest.mark.slow
 @given(st.sampled_from(EVERY), st.randoms(use_true_random=False))
 @settings(max_examples=300)
 def test_messages_survive_a_round_trip(what, random):
@@ -82,6 +83,7 @@ def test_messages_survive_a_round_trip(what, random):
     assert frames.frame_size(frame) == len(frame) - 4
 
 
+@pytest.mark.slow
 @given(st.sampled_from(EVERY), st.randoms(use_true_random=False))
 def test_truncated_messages_are_refused(what, random):
     name, kind, version = what
@@ -94,6 +96,7 @@ def test_truncated_messages_are_refused(what, random):
             load(key, version).read(memoryview(whole)[:length], 0)
 
 
+@pytest.mark.slow
 @given(st.data())
 @settings(max_examples=400)
 def test_changed_frames_are_decoded_or_get_a_clear_error(data):
@@ -121,6 +124,7 @@ def test_random_bytes_are_decoded_or_refused(noise, what):
     attempt(decode_request, noise)
 
 
+@pytest.mark.slow
 def test_huge_lengths_do_not_allocate_memory():
     random = Random(4)
     chosen = random.sample([seed for seed in seeds() if len(seed[1]) < 700], 60)
@@ -139,6 +143,7 @@ def test_huge_lengths_do_not_allocate_memory():
         tracemalloc.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "version", "body"),
     [

@@ -9,10 +9,12 @@ from support.traces import failures
 from tautolog.campaign.profiles import PROFILES
 
 
+@pytest.mark.slow
 def test_some_seeds_of_a_cluster_hold():
     assert failures(PROFILES["cluster"], range(2)) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("profile", "seed"),
     [

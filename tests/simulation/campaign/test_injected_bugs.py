@@ -17,6 +17,7 @@ BUGS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS)
 def test_injected_bug_is_found(monkeypatch, contained, bug):
     bug.inject(monkeypatch)
@@ -31,6 +32,7 @@ def test_injected_bug_is_found(monkeypatch, contained, bug):
     assert found & set(bug.anomalies or found), f"found {found or 'nothing'}"
 
 
+@pytest.mark.slow
 def test_simulation_runs_the_broker_class_that_it_is_given():
     ignored = []
 
@@ -50,6 +52,7 @@ def test_simulation_runs_the_broker_class_that_it_is_given():
     assert result.verdict.operations
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name, profile in PROFILES.items() if profile.control])
 def test_control_profiles_are_violated(name):
     # one seed's workload may not trigger the mistake

@@ -13,6 +13,7 @@ from tautolog.core.log.log import Log
 from tautolog.core.quorum.log import MetadataLog
 
 
+@pytest.mark.slow
 def test_runs_hold_and_do_each_kind_of_maintenance(monkeypatch):
     spies = {}
     for owner, name in [(Log, "abandon"), (Log, "restart_at"), (Log, "_replace"), (MetadataLog, "install")]:
@@ -25,6 +26,7 @@ def test_runs_hold_and_do_each_kind_of_maintenance(monkeypatch):
     assert [name for name, spy in spies.items() if not spy.called] == []
 
 
+@pytest.mark.slow
 def test_seeds_that_once_failed_hold():
     """Unsynced records of a single replica, a reassignment during a shutdown, and a paused former controller."""
     assert failures(PROFILES["maintenance"], [308, 330, 523]) == []

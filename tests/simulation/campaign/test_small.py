@@ -8,6 +8,7 @@ from tautolog.campaign.run import run_seed
 from tautolog_checkers import Outcome
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["small", "small-cluster"])
 def test_small_run_holds_and_its_plan_repeats_it(name):
     result = run_seed(2, PROFILES[name])

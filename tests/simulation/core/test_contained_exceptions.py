@@ -33,7 +33,7 @@ MECHANISM = {
 }
 STOPPING = {f"tautolog.core.{name}" for name in (*REPLICATED, "metadata.image", "metadata.records")}
 """An exception in replicated state stops the node on purpose."""
-CACHED = {"tautolog.core.api", "tautolog.core.configs.definitions"}
+CACHED = {"tautolog.core.api", "tautolog.core.configs.definitions", "tautolog.core.messages._base"}
 """Their functions run only once in a process, so a run would depend on the tests before it."""
 
 
@@ -81,6 +81,7 @@ class Bugs:
         raise BugError
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(1, 20))])
 @pytest.mark.parametrize("profile", ["cluster", "transactions", "consumer-groups", "share-groups", "streams-groups"])
 def test_guarantees_hold_with_exceptions_at_random_places(profile, seed, monkeypatch, contained):

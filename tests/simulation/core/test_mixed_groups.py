@@ -16,6 +16,7 @@ from tautolog_checkers import Outcome
 PROFILE = PROFILES["mixed-groups"]
 
 
+@pytest.mark.slow
 def test_runs_hold_while_a_group_with_members_changes_in_both_directions():
     changes = set()
 

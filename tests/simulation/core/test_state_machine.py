@@ -233,6 +233,7 @@ class OneBroker(RuleBasedStateMachine):
             assert offset in [*sure, *maybe, *([] if sure else [0])], f"{place} resumes at {offset}, committed {sure}"
 
 
+@pytest.mark.slow
 def test_one_broker_keeps_its_guarantees_despite_faults():
     run_state_machine_as_test(
         OneBroker,

@@ -25,6 +25,7 @@ def test_second_owner_of_an_active_task_is_found():
     assert any("has two owners" in result.verdict.reason for result in results)
 
 
+@pytest.mark.slow
 def test_same_task_in_two_threads_of_a_process_is_found(monkeypatch):
     def free(group, place, member_id):
         return place[0].startswith(b"S") or ExclusiveGroup._free(group, place, member_id)

@@ -27,6 +27,7 @@ def test_safe_settings_lose_nothing_with_many_seeds(seed):
         assert measure(seed, SAFE | {"failure": failure})["lost"] == 0
 
 
+@pytest.mark.slow
 def test_each_weaker_setting_loses_records():
     assert lost(1, failure="leader", acks="1")
     assert lost(1, failure="leader", acks="0")

@@ -10,6 +10,7 @@ def run(workers, load="even", partitions=8):
     return measure(1, {"workers": workers, "load": load, "partitions": partitions})
 
 
+@pytest.mark.slow
 def test_scaling_drains_faster_than_a_fixed_group():
     fixed, scaled = run("fixed"), run("scaled")
     assert scaled["catch_up_s"] < fixed["catch_up_s"] / 3

@@ -12,6 +12,7 @@ def run(unreachable, seed=1, **changes):
     return measure(seed, DEFAULTS | {"unreachable": unreachable} | changes)
 
 
+@pytest.mark.slow
 def test_timeouts_do_not_help_if_the_leader_is_unreachable():
     row = run("leader")
     assert (row["taken_over_after_s"], row["unprocessed_s"], row["rebalances"]) == (None, None, 0)
@@ -25,6 +26,7 @@ def test_session_timeout_applies_if_the_coordinator_is_unreachable(unreachable, 
     assert (row["unprocessed_s"] < 2) == processed
 
 
+@pytest.mark.slow
 def test_reading_from_another_replica_or_a_watchdog_helps():
     other = run("leader", remedy="other replica")
     assert other["unprocessed_s"] < 2

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import attrs
+import pytest
 from click.testing import CliRunner
 
 from support.traces import validated
@@ -22,6 +23,7 @@ def run(command, *arguments):
     return ended.return_value, ended.output
 
 
+@pytest.mark.slow
 def test_trace_of_a_run_conforms_to_the_model(tmp_path):
     options = "--seeds", 1, "--profile", "power-cut", "--json"
     _, plain = run(simulate, *options)
@@ -34,6 +36,7 @@ def test_trace_of_a_run_conforms_to_the_model(tmp_path):
         assert said.endswith(f"conforms to {model}\n")
 
 
+@pytest.mark.slow
 def test_second_copy_of_a_batch_is_rejected(monkeypatch):
     """The broker forgets the check of sequence numbers, and producers repeat batches because their answers are lost."""
     faults = {"faults": ("cut-answers",), "certain": ("cut-answers",) * 4, "most_faults": 4, "victims": "producer-"}

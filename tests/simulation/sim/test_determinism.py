@@ -25,6 +25,7 @@ def simulate(folder, out, **environment):
     ]
 
 
+@pytest.mark.slow
 def test_result_does_not_depend_on_environment_or_folder(tmp_path):
     here = simulate(tmp_path / "a", tmp_path / "out-a", PYTHONHASHSEED="1", TZ="UTC", LANG="C")
     there = simulate(
@@ -38,6 +39,7 @@ def test_result_does_not_depend_on_environment_or_folder(tmp_path):
     assert here == there
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("profile", ["default", "process", "disk"])
 def test_earlier_run_in_the_same_process_has_no_effect(profile):
     first = run_seed(21, PROFILES[profile])
@@ -50,6 +52,7 @@ def test_another_seed_gives_another_run():
     assert run_seed(21, PROFILES["calm"]).digest != run_seed(22, PROFILES["calm"]).digest
 
 
+@pytest.mark.slow
 def test_digest_depends_on_the_disk(monkeypatch):
     plain = run_seed(23, PROFILES["calm"])
     monkeypatch.setattr("tautolog.sim.disk.SimDisk.digest", lambda self: "other bytes")

@@ -53,6 +53,7 @@ def test_redis_client_runs(failure):
     assert not failure(test, faults=())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("acks", "found"), [(1, "pears was acknowledged at offset 1 of orders-0"), ("all", "")])
 def test_history_shows_whether_records_survive_the_leader(failure, acks, found):
     async def test(world):
@@ -99,6 +100,7 @@ def test_history_holds_with_aborted_records_and_right_after_a_power_cut(failure)
     assert not failure(test, faults=(), limit_seconds=60)
 
 
+@pytest.mark.slow
 def test_picture_shows_more_than_the_first_word_of_a_record(failure, tmp_path):
     async def test(world):
         cluster = await world.kafka()
@@ -134,6 +136,7 @@ def test_healed_waits_for_a_long_time_of_faults(failure):
     assert not failure(test, fault_seconds=310)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", ["SystemExit", "CancelledError"])
 def test_exit_or_cancellation_of_the_test_is_a_normal_failure(failure, error):
     async def test(world):
@@ -176,6 +179,7 @@ def test_faststream_application_runs(failure):
     assert not failure(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("library", ["aiohttp", "httpx"])
 def test_web_client_runs_and_sees_a_killed_server(failure, library):
     async def get(url):
@@ -224,6 +228,7 @@ UNSUPPORTED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", UNSUPPORTED)
 def test_what_cannot_be_simulated_names_the_fixture_over_tcp(failure, what):
     async def program():
@@ -241,6 +246,7 @@ def test_what_cannot_be_simulated_names_the_fixture_over_tcp(failure, what):
     assert bool(line) == (what != "a subprocess")  # its task has no code of the test
 
 
+@pytest.mark.slow
 def test_refusal_names_the_library_and_the_line_of_the_test(failure):
     async def test(world):
         KafkaProducer(bootstrap_servers=(await world.kafka()).bootstrap)
@@ -254,6 +260,7 @@ async def import_worker():
     importlib.import_module("tautolog.worker")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["world", "test", "program"])
 def test_missing_extra_is_one_sentence(failure, tmp_path, place):
     importlib.import_module("tautolog.worker")
@@ -273,6 +280,7 @@ def test_missing_extra_is_one_sentence(failure, tmp_path, place):
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("library", ["redis", "httpx"])
 def test_tls_names_the_fixture_over_tcp(failure, library):
     async def test(world):

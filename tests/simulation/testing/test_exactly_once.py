@@ -60,6 +60,7 @@ async def each_record_is_copied_once(world):
     assert sorted(copies) == sorted(INPUTS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [2, pytest.param(1000, marks=pytest.mark.nightly)])
 def test_application_with_transactions_copies_each_record_once(tmp_path, seeds):
     result = Explorer(each_record_is_copied_once, Settings(seeds=seeds), "copy", tmp_path).explore()

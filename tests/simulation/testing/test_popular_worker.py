@@ -7,6 +7,7 @@ import importlib.util
 import json
 from pathlib import Path
 
+import pytest
 from aiokafka import AIOKafkaProducer
 
 from tautolog.sim import plan as plans
@@ -39,6 +40,7 @@ async def scenario(world):
     assert not lost, f"these orders were never charged: {lost}"
 
 
+@pytest.mark.slow
 def test_popular_worker_loses_an_order(tmp_path):
     failure = Explorer(scenario, Settings(), "popular_worker", tmp_path).explore().failure
     assert "these orders were never charged" in failure

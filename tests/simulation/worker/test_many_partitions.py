@@ -7,6 +7,7 @@ simulator does not charge for computing, so the test counts the looks, and also 
 import asyncio
 from collections import Counter
 
+import pytest
 from aiokafka import AIOKafkaProducer
 
 from tautolog.testing import simulated
@@ -21,6 +22,7 @@ def count_calls(monkeypatch, calls, owner, name):
     monkeypatch.setattr(owner, name, lambda *arguments: calls.update([name]) or real(*arguments))
 
 
+@pytest.mark.slow
 @simulated(seeds=1, faults=())
 async def test_worker_with_many_partitions_does_not_crawl(world, monkeypatch):
     cluster = await world.kafka(brokers=1, topics={"orders": PARTITIONS})

@@ -16,6 +16,7 @@ def seed_of(world):
     return world._world.choices.seed
 
 
+@pytest.mark.slow
 @simulated(seeds=len(GUARANTEES), fault_seconds=FAULT_SECONDS, most_faults=3)
 async def test_worker_keeps_its_guarantee(world):
     assert await play(world, seed_of(world)) == {}
@@ -32,6 +33,7 @@ async def assert_is_found(world, bug):
     assert set(await play(world, bug.seed, patience=60)) == bug.anomalies, bug.name
 
 
+@pytest.mark.slow
 @simulated(seeds=len(QUICK_BUGS), faults=())
 async def test_seeds_find_bugs_of_the_worker(world):
     """Each run has another bug, because a test for each would start Python for each."""

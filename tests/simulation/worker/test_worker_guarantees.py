@@ -140,6 +140,7 @@ def in_order(effects):
     return sorted(first, key=lambda effect: effect[0]) == sorted(first)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("guarantee", GUARANTEES)
 @simulated(seeds=2)
 async def test_worker_keeps_its_guarantee(world, guarantee):

@@ -116,6 +116,7 @@ def play(seed, guarantee):
             return list(shop.store.effects) if complete else None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("guarantee", ["at-least-once", "lease", "inbox"])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_orders_are_processed_in_order_despite_crashes(seed, guarantee):

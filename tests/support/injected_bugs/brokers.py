@@ -7,6 +7,7 @@ from tautolog.core.groups.offsets import Offsets
 from tautolog.core.log.log import Log
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.messages.heartbeat import HeartbeatRequest
+from tautolog.core.partition import fetches
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import Appended
 from tautolog.core.records.batch import batches
@@ -48,18 +49,18 @@ def appends_refused_records(patch):
 
 
 def skips_a_batch_in_fetches(patch):
-    real = Partition.fetch
+    real = fetches.read_partition
     calls = []
 
-    def fetch(self, *arguments, **options):
+    def fetch(*arguments, **options):
         calls.append(1)
-        data = real(self, *arguments, **options)
+        data = real(*arguments, **options)
         first = next(batches(data.records or b""), None)
         if first and len(calls) % 10 == 0:
             data.records = data.records[first.size :]
         return data
 
-    patch.setattr(Partition, "fetch", fetch)
+    patch.setattr(fetches, "read_partition", fetch)
 
 
 def accepts_commits_of_any_generation(patch):
@@ -111,16 +112,16 @@ def never_answers_heartbeats(patch):
 
 
 def crashes_at_an_empty_fetch(patch):
-    real = Partition.fetch
+    real = fetches.read_partition
     calls = []
 
-    def fetch(self, *arguments, **options):
+    def fetch(*arguments, **options):
         calls.append(1)
         if len(calls) == 200:
             raise RuntimeError("a bug")
-        return real(self, *arguments, **options)
+        return real(*arguments, **options)
 
-    patch.setattr(Partition, "fetch", fetch)
+    patch.setattr(fetches, "read_partition", fetch)
 
 
 BUGS = [

@@ -234,6 +234,7 @@ def test_browser_shows_the_page_at_the_witness_without_errors(tmp_path):
     assert '<option value="0">1</option>' in shown
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [history, stuck, linear, taken_too_soon])
 def test_every_control_works_without_errors(make, tmp_path):
     events = make()

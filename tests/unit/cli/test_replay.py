@@ -63,6 +63,7 @@ def test_replay_says_what_differs(violated, run):
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("edit", "difference"),
     [

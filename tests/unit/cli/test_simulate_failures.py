@@ -98,6 +98,7 @@ def test_violated_run_saves_its_history_and_a_picture(out, tmp_path, run):
     assert entry["picture"] == "tautolog-simulation/7.html"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("profile", ["control-unsynced", "control-commit-first", "calm"])
 def test_check_gives_the_verdict_of_the_run(profile, tmp_path):
     ran = run_seed(5, PROFILES[profile])

@@ -29,6 +29,7 @@ def test_each_bug_has_a_shortest_trace_of_the_stated_length(bug):
     assert (found.verdict, found.violated, len(found.trace or ())) == ("violated", bug.guarantee, bug.steps)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", [one for one in BUGS if one.obligation], ids=lambda one: str(one.fix))
 def test_each_bug_fails_the_stated_obligation(bug):
     prover = Prover(load(bug.proof or bug.model).without(bug.fix), LONG_MS)
@@ -42,6 +43,7 @@ UNPROVED = ("QUORUM_NO_EPOCH_RESUME", "QUORUM_CHANGE_AFTER_OWN_COMMIT")
 """Bugs in unproved models. Their instances are not among the model's configurations, but small enough for every run."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", UNPROVED)
 def test_with_the_fix_the_same_instance_holds(name):
     entry = find_bug(name)

@@ -24,6 +24,7 @@ TABLE = {
 }
 
 
+@pytest.mark.slow
 def test_the_page_is_current():
     text = delivery_page(DESIGNS, BUGS)
     for name, cells in TABLE.items():

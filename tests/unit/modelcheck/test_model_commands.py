@@ -63,6 +63,7 @@ def test_prove_writes_smtlib(token, tmp_path):
     assert all(f"(set-info :status {'sat' if 'vacuity' in one.name else 'unsat'})" in one.read_text() for one in files)
 
 
+@pytest.mark.slow
 def test_the_smtlib_file_of_a_failed_obligation_has_the_real_answer(tmp_path):
     fix = "COMMIT_AFTER_PROCESSING"
     assert run("prove", "delivery", "delivery", "--without", fix, "--smtlib", tmp_path, "--json")[0] == 1
@@ -71,6 +72,7 @@ def test_the_smtlib_file_of_a_failed_obligation_has_the_real_answer(tmp_path):
     assert wrong == [failing]
 
 
+@pytest.mark.slow
 def test_explore_uses_the_bounds_of_the_bug_catalogue_if_the_default_bounds_are_too_small():
     code, output = run("explore", "kip-320", "--without", "KIP_279_EPOCH_LOOKUP")
     assert code == 1

@@ -53,6 +53,7 @@ OTHER_MODELS = [
 """Bugs that the catalogue shows in another model."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "fix", "bounds", "length", "last"), OTHER_MODELS)
 def test_other_models_show_the_bug_too(name, fix, bounds, length, last):
     found = explore(load(name).without(fix), bounds)

@@ -19,6 +19,7 @@ SLOW = {"quorum", "replication-async", "replication-elr", "transactions"}
 """Models whose proof takes 20 seconds or more."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.nightly] * (name in SLOW)) for name in PROVED])
 def test_every_obligation_is_proved(name):
     proof = prove(load(name), timeout_ms=LONG_MS)
@@ -27,6 +28,7 @@ def test_every_obligation_is_proved(name):
     assert len(proof.results) == len(found.invariants) * (len(found.actions) + 1) + len(found.actions)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "fix", "at"),
     [

@@ -41,6 +41,7 @@ def test_slow_request_is_named_with_its_parts(lab, caplog):
     assert [bound for bound, count in zip(meter.BUCKETS_MS, counts, strict=False) if count] == [10, 500]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("per_second", "least", "most"), [(90, 20_000, 20_000), (200, 500, 1000), (5000, 100, 200)])
 def test_only_busy_connections_are_sampled_and_the_weights_add_up(per_second, least, most):
     sample, weights = meter.Sample(), []

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("frames", [2000, pytest.param(10_000_000, marks=pytest.mark.nightly)])
 def test_broker_survives_damaged_frames(frames):
     command = [sys.executable, "-m", "support.fuzzing", str(frames), "1"]

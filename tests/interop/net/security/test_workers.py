@@ -56,6 +56,7 @@ def test_refused_login_or_certificate_is_named(secured, monkeypatch, listener, l
         run_until_ready(worker)
 
 
+@pytest.mark.slow
 def test_permissions_of_the_guide_are_enough_and_each_missing_one_is_named(tmp_path):
     authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
     section = GUIDE.read_text(encoding="utf-8").partition("## Allow a worker")[2].partition("\n## ")[0]

@@ -1,6 +1,7 @@
 """Requests with invalid names, numbers and texts: no exception, and each answer can be encoded in its version."""
 
 import hypothesis.strategies as st
+import pytest
 from hypothesis import given, settings
 
 from support.whole_broker import WholeBroker
@@ -161,6 +162,7 @@ def errors(message):
                 yield from errors(part)
 
 
+@pytest.mark.slow
 @settings(max_examples=2 * settings.default.max_examples)
 @given(st.lists(REQUESTS, min_size=1, max_size=6))
 def test_any_request_is_answered_and_its_effect_survives_a_restart(requests):

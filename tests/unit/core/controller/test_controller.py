@@ -226,6 +226,7 @@ def test_more_than_ten_thousand_partitions_are_refused(world):
     assert [len(topic.partitions) for topic in controller.topics.values()] == [1, 1]
 
 
+@pytest.mark.slow
 def test_metadata_log_size_is_bounded(world):
     controller = world.controller
     controller.create_topic("orders", 1, {})
