@@ -1,5 +1,7 @@
 """The history of a test: what the clients of three libraries sent and got. A pytest process of its own, because recording changes the clients."""
 
+import pytest
+
 pytest_plugins = ["pytester"]
 
 TIMEOUT_S = 300.0
