@@ -10,7 +10,6 @@ import functools
 import logging
 import os
 import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
@@ -22,6 +21,7 @@ from tautolog.cli import option_types
 from tautolog.cli.addresses import parse_address
 from tautolog.cli.errors import Usage
 from tautolog.core.node import Address
+from tautolog.local.python import TAUTOLOG
 
 FORMATS: Final = ("plain", "json")
 LAST_PORT: Final = 65_535
@@ -160,7 +160,7 @@ class Observing:
             "--store": self.console_store,
             "--command-config": self.console_config,
         }
-        command = [sys.executable, "-P", "-m", "tautolog", "console", *["--console-write"] * self.console_write]
+        command = [*TAUTOLOG, "console", *["--console-write"] * self.console_write]
         command += [f"{name}={value}" for name, value in options.items() if value]
         try:
             self._process = subprocess.Popen(  # noqa: S603  # this program

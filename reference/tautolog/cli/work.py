@@ -19,6 +19,7 @@ from tautolog.cli.remote import command_config_option
 from tautolog.client import config_names
 from tautolog.client import configs as client_config
 from tautolog.client.errors import Failed
+from tautolog.local.python import TAUTOLOG
 
 if TYPE_CHECKING:
     from tautolog.worker import Worker
@@ -94,7 +95,7 @@ def work(
     options = [text for name, value in given.items() if name not in {"--scale", "--metrics"} for text in (name, value)]
     if command_config is not None:
         options += ["--command-config", str(command_config)]
-    context.exit(asyncio.run(run(worker, supervisor, [sys.executable, "-m", "tautolog", "work", target, *options])))
+    context.exit(asyncio.run(run(worker, supervisor, [*TAUTOLOG, "work", target, *options])))
 
 
 def _configure(worker: Worker, from_file: dict[str, str]) -> None:

@@ -6,7 +6,6 @@ The result is a history and a few measurements. The checkers decide the verdict.
 from __future__ import annotations
 
 import shutil
-import sys
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
@@ -28,7 +27,8 @@ from tautolog.local.load.clients import (
     silence_client_log,
 )
 from tautolog.local.process import until
-from tautolog.local.served import QUICK_GROUPS, TAUTOLOG, Served
+from tautolog.local.python import TAUTOLOG, module
+from tautolog.local.served import QUICK_GROUPS, Served
 
 PARTITIONS, WORKERS, ORDERS, RATE = 6, 3, 6000, 1200
 GROUP_SECONDS, READ_SECONDS = 300.0, 300.0
@@ -85,7 +85,7 @@ def run(folder: Path, progress: Progress, defect: str | None = None, count: int 
         target = folder / name
         shutil.rmtree(target) if target.is_dir() else target.unlink(missing_ok=True)
     folder.mkdir(parents=True, exist_ok=True)
-    program = TAUTOLOG if defect is None else (sys.executable, "-m", "tautolog.demo.defects", defect)
+    program = TAUTOLOG if defect is None else (*module("tautolog.demo.defects"), defect)
     return run_with(Served(folder, QUICK_GROUPS, brokers=count, program=program), kill_the_leader, progress)
 
 

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import subprocess
-import sys
 import tempfile
 import time
 from collections import Counter
@@ -37,6 +35,8 @@ from tautolog.experiments.burst import (
 from tautolog.experiments.burst_worker import worker
 from tautolog.experiments.experiment import Row, Settings
 from tautolog.local.load.clients import PATIENT, silence_client_log
+from tautolog.local.process import Program
+from tautolog.local.python import TAUTOLOG
 from tautolog.local.served import QUICK_GROUPS, Served
 
 BEGIN_S, BURST_S, LONGEST_S = 2, 10, 45
@@ -127,18 +127,15 @@ def processed(brokers: Served, settings: Settings) -> Iterator[Trial]:
     """Run the workers of a broker in this block."""
     folder = brokers.folder
     scale = f"{LEAST}..{MOST}" if settings[WORKERS] == SCALED else str(LEAST)
-    command = [sys.executable, "-m", "tautolog", "work", "tautolog.experiments.burst_worker:worker", "--scale", scale]
+    command = [*TAUTOLOG, "work", "tautolog.experiments.burst_worker:worker", "--scale", scale]
     command += ["--bootstrap", brokers.bootstrap, "--store", f"sqlite:///{folder}/store.sqlite"]
-    with (
-        contextlib.closing(Trial(folder, brokers.bootstrap, settings)) as trial,
-        (folder / "workers.log").open("wb") as log,
-    ):
+    with contextlib.closing(Trial(folder, brokers.bootstrap, settings)) as trial:
         command += ["--history", str(trial.history), "--log-level", "error"]
-        with subprocess.Popen(command, stdout=log, stderr=log) as workers:  # noqa: S603  # a command of this package
-            try:
-                yield trial
-            finally:
-                workers.terminate()
+        workers = Program("the workers", command, folder / "workers.log", folder=folder)
+        try:
+            yield trial
+        finally:
+            workers.end()
 
 
 def measure(combinations: Sequence[Settings]) -> list[Row]:

@@ -15,6 +15,7 @@ import json
 import logging
 import secrets
 import selectors
+import shlex
 import signal
 import sys
 from collections.abc import Callable
@@ -134,7 +135,7 @@ def _start(plan: Plan, path: Path, command: Callable[[], None]) -> Fork:
 
 
 def _tell(plan: Plan, number: int, code: int) -> None:
-    again = f"tautolog serve --config {plan.data / str(number) / CONFIG}"
+    again = shlex.join(["tautolog", "serve", "--config", str(plan.data / str(number) / CONFIG)])
     logging.getLogger("tautolog").error(
         "broker %d has ended (exit code %d); start it again with: %s", number, code, again
     )

@@ -123,7 +123,7 @@ class Process(ABC):
 class Program(Process):
     """A command. Its output is added to `log`; with `piped`, only its standard error. `name` begins the sentence of an error.
 
-    It gets SIGTERM when this process ends.
+    It runs in `folder`, or else in the working directory. It gets SIGTERM when this process ends.
     """
 
     def __init__(
@@ -134,6 +134,7 @@ class Program(Process):
         *,
         piped: bool = False,
         environment: Mapping[str, str] | None = None,
+        folder: Path | None = None,
     ) -> None:
         self._name = name
         self._log = log
@@ -147,6 +148,7 @@ class Program(Process):
                 stdout=subprocess.PIPE if piped else file,
                 stderr=file,
                 text=True,
+                cwd=folder,
                 env={**os.environ, **(environment or {})},
                 start_new_session=True,
                 preexec_fn=_follow_parent(signal.SIGTERM),  # noqa: PLW1509  # one system call, which takes no lock

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import sys
 import tomllib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -12,10 +11,10 @@ from typing import Final, Self
 
 from tautolog.core.node import Address
 from tautolog.local.process import STOP_S, Program, resident_mb, until
+from tautolog.local.python import TAUTOLOG
 from tautolog.net.addresses import read_address, read_listeners
 from tautolog.net.directory import CONFIG
 
-TAUTOLOG: Final = (sys.executable, "-m", "tautolog")
 QUICK_GROUPS: Final = {"group.initial.rebalance.delay.ms": 300}
 """The setting for a short run: by default, a new group waits three seconds for more members."""
 

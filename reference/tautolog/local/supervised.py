@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 import threading
 from contextlib import suppress
 from datetime import datetime
 from itertools import count
 from pathlib import Path
 from typing import Any, Self
+
+from tautolog.local.python import module
 
 
 class Supervised:
@@ -37,7 +38,7 @@ class Supervised:
 
     def start(self) -> None:
         """Start the supervisor. The command `start` gives it brokers."""
-        command = [sys.executable, "-P", "-m", "tautolog.local.supervisor", str(self._folder)]
+        command = [*module("tautolog.local.supervisor"), str(self._folder)]
         with self.log.open("a", encoding="utf-8") as log:
             self._process = subprocess.Popen(  # noqa: S603  # a program of this package
                 command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True, start_new_session=True

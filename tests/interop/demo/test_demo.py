@@ -11,12 +11,15 @@ from pathlib import Path
 
 import pytest
 
+from support.served import wait_for
 from tautolog.demo import defects
 from tautolog.demo.breaks import BREAKS
 
+TAUTOLOG = [Path(sys.executable).with_name("tautolog")]
+
 
 def demo(*arguments, folder):
-    command = [sys.executable, "-m", "tautolog", "demo", *arguments]
+    command = [*TAUTOLOG, "demo", *arguments]
     return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=600, check=False)
 
 
@@ -32,9 +35,16 @@ def running_brokers(folder):
     return found
 
 
+def with_modules_of_a_user(folder):
+    """Fill a folder with files that have the names of Python's modules."""
+    for name in sys.stdlib_module_names:
+        (folder / f"{name}.py").write_text(f"raise SystemExit('the {name}.py of the user has run')", encoding="utf-8")
+    return folder
+
+
 @pytest.fixture(scope="module")
 def finished_demo(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("demo")
+    folder = with_modules_of_a_user(tmp_path_factory.mktemp("demo"))
     return folder, demo("--out", str(folder / "out"), folder=folder)
 
 
@@ -69,11 +79,22 @@ def test_demo_ends_all_its_processes(finished_demo):
 
 
 @pytest.mark.slow
+def test_no_process_outlives_a_killed_demo(tmp_path):
+    history = tmp_path / "out" / "history.jsonl"
+    with subprocess.Popen([*TAUTOLOG, "demo", "--brokers", "1", "--out", tmp_path / "out"]) as process:
+        try:
+            wait_for(lambda: history.exists() and b'"assigned"' in history.read_bytes())
+        finally:
+            process.kill()
+    wait_for(lambda: running_brokers(tmp_path) == [])
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=[pytest.mark.nightly] * (name != "unsynced-ack")) for name in sorted(BREAKS)]
 )
 def test_each_injected_defect_is_found(name, tmp_path):
-    result = demo("--out", str(tmp_path / "out"), "--break", name, folder=tmp_path)
+    result = demo("--out", str(tmp_path / "out"), "--break", name, folder=with_modules_of_a_user(tmp_path))
     assert result.returncode == 1, result.stdout + result.stderr
     assert "verdict: violated" in result.stdout
     assert running_brokers(tmp_path) == []
