@@ -182,16 +182,14 @@
       if (x < gutter - 2 || x > width) continue;
       pen.fillStyle = paint.mark; pen.globalAlpha = 0.3; pen.fillRect(x, 0, 1, bottom); pen.globalAlpha = 1;
       pen.fillRect(x - 2, lane * laneHeight + 5, 4, laneHeight - 10);
-      const free = (following[m] === null ? Infinity : xOf(at(following[m]) + tick / 2, width)) - x - 8, wide = pen.measureText(text).width, word = text.split(" ")[0];
+      const free = Math.min(width, following[m] === null ? width : xOf(at(following[m]) + tick / 2, width)) - x - 8, wide = pen.measureText(text).width, word = text.split(" ")[0];
       const kept = wide <= free ? text : wide / 2 > free ? (pen.measureText(word).width <= free ? word : "")
         : text.slice(0, Math.floor(text.length * free / wide) - 1) + "…";
       if (kept.length > 2) pen.fillText(kept, x + 6, lane * laneHeight + laneHeight / 2);
     }
-    const words = [];
-    for (const p of placeOfRow.keys()) drawRow(pen, p, width, words);
+    const written = [...placeOfRow.keys()].map((p) => drawRow(pen, p, width));
     drawOrder(pen, width);
-    for (const [text, x, y, room, colour, alpha] of words) { pen.globalAlpha = alpha; pen.fillStyle = colour; pen.fillText(fit(pen, text, room), x, y); }
-    pen.globalAlpha = 1;
+    for (const row of written) write(pen, width, row);
     pen.restore();
     axis(pen, width, bottom);
   };
@@ -200,15 +198,15 @@
     for (const [from, to] of scene.down) pen.fillRect(xOf(at(from) + tick / 2, width), 0, (at(to) - at(from)) * scale(width), height);
     pen.globalAlpha = 1;
   };
-  const drawRow = (pen, p, width, words) => {
+  const drawRow = (pen, p, width) => {  // draws the bars, and returns the words and the markers that belong on them
     const [top, full] = placeOfRow.get(p), gap = full >= 24 ? 5 : full >= 9 ? 2 : 0.5;
-    const list = rows[p], y = top + gap, h = full - 2 * gap, framed = [];
+    const list = rows[p], y = top + gap, h = full - 2 * gap, framed = [], words = [], markers = [];
     let edge = -1, waited = -1;  // how far the row is painted: each pixel is painted once, however many operations it has
     const label = (i, x0, x1, left) => {
       if (x1 - x0 <= 46 || h <= 9) return;
       const faded = !view.marked.has(i) && !touches(i, view.key);
       const ink = faded ? paint.soft : scene.type[i] === 2 ? paint.ink : scene.type[i] === 1 ? paint.onfail : paint.paper;
-      words.push([brief(i), x0 + left, y + h / (scene.order.length ? 2.6 : 2), Math.min(x1, width) - x0 - left - 2, ink, faded ? 0.6 : 1]);
+      words.push({ i, x: x0 + left, end: Math.min(x1, width) - 2, y: y + h / (scene.order.length ? 2.6 : 2), ink, alpha: faded ? 0.6 : 1 });
     };
     for (let j = firstFrom(p, view.from); j < list.length && call[list[j]] <= view.to; j++) {
       const i = list[j], next = parallel[p] || j + 1 === list.length ? size : call[list[j + 1]] - 0.3 * tick;
@@ -234,16 +232,32 @@
       pen.globalAlpha = 1; pen.strokeStyle = bad ? paint.bad : paint.ink; pen.lineWidth = bad ? 2 : 1;
       pen.setLineDash(illegal.has(i) ? [4, 3] : []);
       pen.strokeRect(x0 - 1, y - 1, Math.max(4, x1 - x0 + 2), h + 2); pen.setLineDash([]);
-      label(i, x0, x1, badge(pen, i, x0 - 1, y + h / 2) ? 12 : 4);
+      if (numbered(i)) markers.push({ i, x: x0 - 1, y: y + h / 2 });
+      label(i, x0, x1, 4);
     }
     pen.globalAlpha = 1;
+    return { words, markers };
   };
+  const write = (pen, width, { words, markers }) => {  // close markers move apart, and a text ends before the next marker or text
+    let edge = width + 8;
+    for (const marker of [...markers].reverse()) edge = marker.x = Math.min(marker.x, edge - MARKER);
+    edge = gutter - 8;
+    for (const marker of markers) edge = marker.x = Math.max(marker.x, edge + MARKER);
+    for (const word of words) word.x = Math.max(word.x, (markers.find(({ i }) => i === word.i)?.x ?? -Infinity) + 12);
+    words.sort((a, b) => a.x - b.x).forEach(({ i, x, end, y, ink, alpha }, w) => {
+      const others = markers.filter((marker) => marker.i !== i && marker.x + MARKER > x).map((marker) => marker.x - 10);
+      const room = Math.min(end, (words[w + 1]?.x ?? Infinity) - 4, ...others) - x;
+      pen.globalAlpha = alpha; pen.fillStyle = ink;
+      if (room > 24) pen.fillText(fit(pen, brief(i), room), x, y);
+    });
+    pen.globalAlpha = 1;
+    for (const { i, x, y } of markers) badge(pen, i, x, y);
+  };
+  const MARKER = 17;  // the room of a marker
+  const numbered = (i) => view.marked.has(i) && view.marked.size <= 12;
   const badge = (pen, i, x, y) => {  // the number that an operation has in the words above
-    const number = view.marked.get(i);
-    if (!number || view.marked.size > 12) return false;
     pen.globalAlpha = 1; pen.fillStyle = paint.bad; pen.beginPath(); pen.arc(x, y, 8, 0, 7); pen.fill();
-    pen.fillStyle = paint.paper; pen.textAlign = "center"; pen.fillText(String(number), x, y + 0.5); pen.textAlign = "start";
-    return true;
+    pen.fillStyle = paint.paper; pen.textAlign = "center"; pen.fillText(String(view.marked.get(i)), x, y); pen.textAlign = "start";
   };
   const drawOrder = (pen, width) => {  // the linearization: each operation takes effect after the one before it
     if (!scene.order.length) return;
@@ -301,28 +315,34 @@
     if (low > high) { low = 0; high = 1; }
     const rim = Math.max(1, (high - low) * 0.04); low -= rim; high += rim;
     if (view.near && view.near[0] === k) [, low, high] = view.near;
+    const head = scene.down.length ? 18 : 0;  // a line of its own says who is down
+    high += (high - low) * head / (height - head);
     gridBox.low = low; gridBox.high = high;
     const y = (offset) => height - (offset - low) / (high - low) * height;
     const cell = height / (high - low), step = Math.max(1, round((high - low) / (named.length ? 14 : 6)));
-    for (let o = Math.max(0, Math.ceil(low / step)) * step; o <= high; o += step) {
+    for (let o = Math.max(0, Math.ceil(low / step)) * step; y(o) >= head; o += step) {
       pen.fillStyle = paint.line; pen.fillRect(gutter, y(o), width - gutter, 0.5);
-      if (y(o) < 6 || y(o) > height - 4 || named.some((one) => Math.abs(one - o) * cell < 13)) continue;
+      if (y(o) < head + 6 || y(o) > height - 4 || named.some((one) => Math.abs(one - o) * cell < 13)) continue;
       pen.fillStyle = paint.soft; pen.fillText(fit(pen, "offset " + o, gutter - 8), 8, y(o));
     }
+    const lines = [];
     for (const o of named.filter((one) => one > low && one < high)) {
       pen.fillStyle = paint.bad; pen.globalAlpha = 0.12; pen.fillRect(0, y(o) - Math.max(7, cell / 2), width, Math.max(14, cell)); pen.globalAlpha = 1;
-      pen.fillText(fit(pen, "offset " + o, gutter - 8), 8, y(o));
+      if (lines.some((line) => Math.abs(line - y(o)) < 13)) continue;
+      lines.push(y(o)); pen.fillText(fit(pen, "offset " + o, gutter - 8), 8, y(o));
     }
     pen.save(); pen.beginPath(); pen.rect(gutter, 0, width - gutter, height); pen.clip();
     shade(pen, width, height);
-    for (const [from, to, who] of scene.down) {
-      const x = Math.max(gutter, xOf(at(from) + tick / 2, width)) + 6, text = who + " is down";
-      if (x + pen.measureText(text).width < xOf(at(to), width)) pen.fillText(text, x, 10);
+    let free = gutter;
+    for (const [from, to, who] of [...scene.down].sort((a, b) => a[0] - b[0])) {
+      const x = Math.max(free, xOf(at(from) + tick / 2, width)) + 6, text = who + " is down", stop = x + pen.measureText(text).width;
+      if (stop < Math.min(width, xOf(at(to), width))) { pen.fillText(text, x, 10); free = stop; }
     }
     for (const [, mark] of scene.marks) {
       if (at(mark) < view.from || at(mark) > view.to) continue;
       pen.fillStyle = paint.mark; pen.globalAlpha = 0.25; pen.fillRect(xOf(at(mark) + tick / 2, width), 0, 1, height);
     }
+    pen.beginPath(); pen.rect(gutter, head, width - gutter, height - head); pen.clip();
     const half = Math.max(1.2, Math.min(6, cell * 0.33)), told = [], badges = new Map();
     let labelled = 400;
     for (const r of inside.filter((r) => !view.marked.has(p.operation[r])).concat(inside.filter((r) => view.marked.has(p.operation[r])))) {
@@ -341,23 +361,51 @@
         else if (!named.length && cell > 11 && value !== undefined && x1 - x0 > 30 && labelled-- > 0) told.push([-1, x0, x1, o, value]);
       }
       const distance = named.length ? Math.max(first - named[0], named[0] - last, 0) : 0;
-      if (marked && !(badges.get(i)?.distance <= distance)) badges.set(i, { distance, x: x0, offset: distance || !named.length ? first : named[0] });
+      if (marked && !(badges.get(i)?.distance <= distance)) badges.set(i, { distance, x0, x1, offset: distance || !named.length ? first : named[0] });
     }
-    pen.globalAlpha = 1; pen.strokeStyle = paint.card; pen.lineWidth = 4; pen.lineJoin = "round";
-    const taken = [];  // the boxes of the texts, so that two reports of one offset do not cover each other
+    pen.globalAlpha = 1; pen.fillStyle = paint.bad;
+    const taken = [], notes = [], values = [];
     for (const [i, x0, x1, o, value, kind] of told) {
-      pen.fillStyle = i < 0 ? paint.ink : paint.bad;
-      if (i >= 0) pen.fillRect(x0, y(o) - half, x1 - x0, 2 * half);
-      if (value === undefined || (cell < 11 && !named.length)) continue;
-      const text = fit(pen, named.length ? `${["sent", "polled", "processed"][kind]} record ${value}` : value, 170), wide = pen.measureText(text).width;
-      const x = x1 + 6 + wide < width ? x1 + 6 : x0 - 24 - wide >= gutter ? x0 - 24 - wide : Math.max(gutter, x0) + 14;
-      let line = y(o);
-      while (named.length && taken.some(([from, to, other]) => other === line && from < x + wide && x - 24 < to)) line += 14;
-      taken.push([x, x + wide, line]); pen.strokeText(text, x, line); pen.fillText(text, x, line);
+      if (i >= 0) { pen.fillRect(x0, y(o) - half, x1 - x0, 2 * half); taken.push([x0, y(o) - half, x1, y(o) + half]); }
+      if (value === undefined) continue;
+      if (named.length) notes.push({ i, x0, x1, y: y(o), text: `${["sent", "polled", "processed"][kind]} record ${value}` });
+      else if (cell >= 11) values.push({ i, x0, x1, y: y(o), text: value });
     }
-    for (const [i, { x, offset }] of badges) badge(pen, i, Math.max(gutter + 8, x - 11), Math.max(8, Math.min(height - 8, y(offset))));
+    for (const [i, { x0, x1, offset }] of badges) if (numbered(i) && !notes.some((note) => note.i === i)) notes.push({ i, x0, x1, y: y(offset), text: "" });
+    const frame = [gutter, head, width, height];
+    for (const note of notes.sort((a, b) => a.x0 - b.x0 || a.i - b.i)) drawNote(pen, note, frame, taken);
+    pen.strokeStyle = paint.card; pen.lineWidth = 4; pen.lineJoin = "round";
+    for (const { i, x0, x1, y, text } of values.sort((a, b) => b.i - a.i)) {
+      const kept = fit(pen, text, 170), box = take([x1 + 6, x0 - 6 - pen.measureText(kept).width].map((x) => [x, y - 5.4, x + pen.measureText(kept).width, y + 5.4]), frame, taken);
+      pen.fillStyle = i < 0 ? paint.ink : paint.bad;
+      if (box) { pen.strokeText(kept, box[0], y); pen.fillText(kept, box[0], y); }
+    }
     pen.restore();
     axis(pen, width, height);
+  };
+  const take = (boxes, frame, taken) => {  // the first box [left, top, right, bottom] that is in the frame and still free
+    const box = boxes.find((a) => a[0] >= frame[0] && a[1] >= frame[1] && a[2] <= frame[2] && a[3] <= frame[3]
+      && taken.every((b) => a[2] + 4 <= b[0] || b[2] + 4 <= a[0] || a[3] <= b[1] || b[3] <= a[1]));
+    if (box) taken.push(box);
+    return box;
+  };
+  // A marker and its text are one piece, so that no text seems to belong to another marker. A line ties the piece to its bar.
+  const drawNote = (pen, note, frame, taken) => {
+    const within = (value, least, most) => Math.max(least, Math.min(most, value));
+    const text = fit(pen, note.text, 170), indent = numbered(note.i) ? 21 : 7, wide = text ? indent + pen.measureText(text).width + 7 : 18;
+    const y = within(note.y, frame[1] + 9, frame[3] - 9), x0 = within(note.x0, frame[0], frame[2]), x1 = within(note.x1, frame[0], frame[2]);
+    const places = [[x0 - 8 - wide, y], [x1 + 8, y]];
+    for (let away = 21; away < frame[3]; away += 21)
+      for (const x of [x0 - 7, x0 + 9 - wide]) for (const line of [y - away, y + away]) places.push([within(x, frame[0], frame[2] - wide), line]);
+    const box = take(places.map(([x, line]) => [x, line - 9, x + wide, line + 9]), frame, taken);
+    if (!box) return;
+    const [x] = box, line = box[1] + 9, tied = within(x + 9, x0 + 1, x1 - 1);
+    pen.strokeStyle = paint.bad; pen.lineWidth = 1; pen.fillStyle = paint.card;
+    pen.beginPath(); pen.moveTo(tied, y); pen.lineTo(within(tied, x + 9, x + wide - 9), line); pen.stroke();
+    pen.beginPath(); pen.roundRect(x, line - 9, wide, 18, 9); pen.fill(); pen.stroke();
+    pen.fillStyle = paint.bad;
+    if (text) pen.fillText(text, x + indent, line);
+    if (numbered(note.i)) badge(pen, note.i, x + 9, line);
   };
 
   // ---- words

@@ -13,7 +13,7 @@ from tautolog_checkers.history.operations import Operation
 from tautolog_checkers.report.lanes import system_lane
 from tautolog_checkers.report.page_data import SHOWN, Report, page_data
 from tautolog_checkers.report.shell import drawn_page, plain
-from tautolog_checkers.report.text import abridged, event_text, operation_text, shortened
+from tautolog_checkers.report.text import abridged, event_text, operation_text, shortened, text_of
 from tautolog_checkers.verdict import Anomaly, Verdict
 
 FAULTS = 3
@@ -24,6 +24,13 @@ WITNESSES = 7
 
 SUPPORTING = 3
 """How many supporting operations are in the text."""
+
+LOSSES = {
+    "unseen": "acknowledged, but never read",
+    "lost-write": "written, but never read",
+    "vanished": "written, but missing in the last read",
+}
+"""The classes that show a lost record -> what happened to it."""
 
 
 def write_page(path: str | Path, history: History, verdict: Verdict, title: str = "") -> None:
@@ -43,7 +50,7 @@ def render_page(history: History, verdict: Verdict, title: str = "") -> str:
     """The page as text."""
     report = Report(history, verdict)
     parts = {
-        "story": _explanation(verdict) + _facts(report),
+        "story": _explanation(verdict) + _loss(report) + _facts(report),
         "summary": _summary(verdict),
         "witness": _witness(report),
         "classes": _classes(verdict),
@@ -63,12 +70,35 @@ def _explanation(verdict: Verdict) -> str:
     return f'<p class="what"><b>{plain(cause.name)}</b> {plain(abridged(cause.text))}</p>{guarantee}'
 
 
+def _loss(report: Report) -> str:
+    """Say that acknowledged records are lost. The first anomaly often shows only a consequence, such as two records at one offset."""
+    verdict = report.verdict
+    names = [name for name in LOSSES if name in verdict.forbidden and report.kafka is not None]
+    if not names:
+        return ""
+    name = max(names, key=verdict.anomalies.__getitem__)  # one record can show several classes
+    lost, first = verdict.anomalies[name], verdict.examples[name][0]
+    record = shortened(text_of(first.records[0]), 40) if first.records else f"offset {first.offsets[0]}"
+    record += f" in {shortened(str(first.key), 40)}"
+    if lost == 1:
+        sentence = f"1 record was {LOSSES[name]}: {record}."
+    else:
+        sentence = f"{lost:,} records were {LOSSES[name]}, for example {record}."
+    return f'<p class="loss">Lost: {plain(sentence)}</p>'
+
+
+def _counted(times: int, done: str, different: int, remark: str) -> str:
+    """How often clients did something with a record, with the number of different ones if that is smaller."""
+    remark = f" ({remark.format(different)})" if different < times else ""
+    return f", {times:,} {done}{remark}" if times else ""
+
+
 def _facts(report: Report) -> str:
     """How many records the clients handled, and the first faults."""
     sentences = []
     if report.kafka is not None:
         logs = report.kafka.partitions.values()
-        processed = {one.entries[0] for one in report.kafka.worker_events if one.f == "process" and one.type == OK}
+        processed = [one.entries[0] for one in report.kafka.worker_events if one.f == "process" and one.type == OK]
         # A send of several records is unknown if one of them is, but the others have their offsets.
         unknown = [
             pairs
@@ -79,9 +109,10 @@ def _facts(report: Report) -> str:
         acknowledged = sum(len(log.acknowledged) for log in logs)
         acknowledged += sum(offset is not None for pairs in unknown for offset, _ in pairs)
         counts = f"{acknowledged:,} acknowledged"
-        counts += f", {len(processed):,} processed" if processed else ""
-        polled = sum(len(log.polled) for log in logs)
-        sentences.append(f"Records: {counts}{f', {polled:,} read' if polled else ''}.")
+        counts += _counted(len(processed), "processed", len(set(processed)), "at {:,} different offsets")
+        polls = [values for one in report.kafka.transactions if one.type == OK for _, values in one.reads.values()]
+        counts += _counted(sum(map(len, polls)), "read", sum(len(log.polled) for log in logs), "{:,} different records")
+        sentences.append(f"Records: {counts}.")
     faults = [(position, event) for position, event in report.marks if system_lane(event.process) == "faults"]
     if faults:
         listed = ", ".join(f"{event_text(event, 40)} at {_when(report, at)}" for at, event in faults[:FAULTS])

@@ -22,7 +22,11 @@ window.texts = {};
 const pen = CanvasRenderingContext2D.prototype, { clearRect, fillText } = pen;
 pen.clearRect = function (...all) { texts[this.canvas.id] = []; clearRect.apply(this, all); };
 pen.fillText = function (text, x, y) {
-  if (x >= 0 && x < this.canvas.clientWidth && y >= 0 && y < this.canvas.clientHeight) texts[this.canvas.id].push({ text, x, y });
+  if (x >= 0 && x < this.canvas.clientWidth && y >= 0 && y < this.canvas.clientHeight) {
+    const width = this.measureText(text).width, marker = this.textAlign === "center";
+    const box = marker ? [x - 8, y - 8, x + 8, y + 8] : [x, y - 5, x + width, y + 5];
+    texts[this.canvas.id].push({ text, x, y, box, marker });
+  }
   fillText.call(this, text, x, y);
 };"""
 NEXT_FRAME = "new Promise((done) => requestAnimationFrame(() => setTimeout(() => done(texts))))"
@@ -52,7 +56,7 @@ def draw(tab, tmp_path):
     return drawn
 
 
-def demo(*, broken=False, numbered=False, timed=True):
+def demo(*, broken=False, numbered=False, timed=True, again_at=7.5):
     """A run like the demo's. The kill is after half of the time but a tenth of the events, because the workers start late."""
     events = []
 
@@ -70,7 +74,7 @@ def demo(*, broken=False, numbered=False, timed=True):
     add(5, "nemesis", "info", "kill", "broker-2")
     add(7, "nemesis", "info", "restart", "broker-2")
     if broken:
-        send(7.5, 0, [("orders-2", 73, 9000)])
+        send(again_at, 2, [("orders-2", 73, 9000)])
         log["orders-2"][73] = [73, 9000]
     for (number, key), offset, kind in itertools.product(enumerate(log), range(100), ("invoke", "ok")):
         add(8 + offset / 100, f"host-{4711 + number}/0", kind, "process", [key, offset], group="shop")
@@ -118,6 +122,53 @@ def test_page_opens_on_the_record_of_the_headline(draw, tab):
         int(grid["offset 73"][1])
     }
     assert tab.run("grid.getBoundingClientRect().bottom < innerHeight"), "the record is on the first screen"
+
+
+@pytest.mark.parametrize("again_at", [3.5, 3.501, 3.81, 7.5])
+@pytest.mark.parametrize("keys", ["", "0", "++"], ids=["witness", "everything", "closer"])
+def test_no_text_covers_another_and_each_record_stands_beside_its_own_marker(draw, tab, again_at, keys):
+    draw(demo(broken=True, again_at=again_at))
+    tab.press(*keys)
+    texts = tab.run(NEXT_FRAME)
+    for one, other in itertools.chain(*(itertools.combinations(canvas, 2) for canvas in texts.values())):
+        a, b = one["box"], other["box"]
+        assert a[2] <= b[0] or b[2] <= a[0] or a[3] <= b[1] or b[3] <= a[1], (one, other)
+    if not keys:
+        grid = places(texts["grid"])
+        markers = {one["text"]: (one["x"], one["y"]) for one in texts["grid"] if one["marker"]}
+        for number, record in (("1", 221), ("2", 9000)):
+            x, y = grid[f"sent record {record}"]
+            assert markers[number] == pytest.approx((x - 12, y), abs=1)
+
+
+def test_headline_says_that_an_acknowledged_record_is_lost(draw, tab):
+    draw(demo(broken=True))
+    lost = "Lost: 1 record was acknowledged, but never read: 221 in orders-2."
+    assert lost in tab.run("document.querySelector('header').innerText")
+
+
+def test_headline_says_that_a_record_is_lost_after_it_was_read(draw, tab):
+    history = demo()
+    log = next(event for event in history.events if (event.f, event.type) == ("poll", "ok")).value[0][1]
+    early = [("invoke", [["poll"]]), ("ok", [["poll", {"orders-0": [log["orders-0"].pop()]}]])]
+    events = [*history.events[:-3], *(Event(0, "early", kind, "poll", value) for kind, value in early)]
+    events += history.events[-3:]
+    draw(
+        History([Event(at, one.process, one.type, one.f, one.value, None, one.extra) for at, one in enumerate(events)])
+    )
+    lost = "Lost: 1 record was written, but missing in the last read: offset 99 in orders-0."
+    assert lost in tab.run("document.querySelector('header').innerText")
+
+
+def test_headline_counts_each_time_that_a_record_was_processed_or_read(draw, tab):
+    history = demo()
+    again = [("host-4711/0", kind, "process", ["orders-0", 99]) for kind in ("invoke", "ok")]
+    again += [("other", "invoke", "poll", [["poll"]]), ("other", "ok", "poll", [["poll", {"orders-0": [[0, 0]]}]])]
+    for event in again:
+        history.events.append(Event(len(history), *event, history.events[-1].time, {"group": "shop"}))
+    draw(history)
+    facts = "300 acknowledged, 301 processed (at 300 different offsets), 301 read (300 different records)."
+    assert facts in tab.run("document.querySelector('header').innerText")
 
 
 def test_page_opens_on_the_record_in_the_error_of_a_broker(draw, tab):
