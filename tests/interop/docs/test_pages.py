@@ -92,3 +92,10 @@ def test_reader_notices_a_wrong_page(page, problem, tmp_path, monkeypatch):
     (tmp_path / "page.md").write_text(page, encoding="utf-8")
     with pytest.raises(SystemExit, match=re.escape(problem)):
         reader.main("page.md")
+
+
+def test_no_two_pages_install_into_one_folder():
+    """The second page would find the data and the topics of the first."""
+    texts = [page.read_text(encoding="utf-8") for page in PAGES]
+    folders = [folder for text in texts for folder in set(re.findall(r"^cd (\.\./\S+)", text, re.MULTILINE))]
+    assert len(set(folders)) == len(folders) > 1
