@@ -26,8 +26,8 @@ SUPPORTING = 3
 """How many supporting operations are in the text."""
 
 LOSSES = {
-    "unseen": "acknowledged, but never read",
-    "lost-write": "written, but never read",
+    "unseen": "acknowledged, but missing in every poll",
+    "lost-write": "written, but missing in every poll",
     "vanished": "written, but missing in the last read",
 }
 """The classes that show a lost record -> what happened to it."""

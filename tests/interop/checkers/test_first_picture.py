@@ -143,7 +143,7 @@ def test_no_text_covers_another_and_each_record_stands_beside_its_own_marker(dra
 
 def test_headline_says_that_an_acknowledged_record_is_lost(draw, tab):
     draw(demo(broken=True))
-    lost = "Lost: 1 record was acknowledged, but never read: 221 in orders-2."
+    lost = "Lost: 1 record was acknowledged, but missing in every poll: 221 in orders-2."
     assert lost in tab.run("document.querySelector('header').innerText")
 
 
