@@ -6,6 +6,7 @@ The command changes only its own topic and its own group, which get a new name i
 from __future__ import annotations
 
 import secrets
+import shlex
 import shutil
 import signal
 import tempfile
@@ -106,7 +107,8 @@ def record(
         print_verdict(checked, allowed=False)
     if not checked.verdict.holds:
         kept = f"the log of the brokers is {out.with_suffix('.log')}" if faults else f"topic {workload.topic} is kept"
-        printing.line(f"{kept}; for a picture: tautolog check {out} --html {out.with_suffix('.html')}", err=True)
+        draw = shlex.join(["tautolog", "check", str(out), "--html", str(out.with_suffix(".html"))])
+        printing.line(f"{kept}; for a picture: {draw}", err=True)
     elif not faults:
         _delete(cluster, workload.topic)
     return checked.verdict.exit_code

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -74,5 +75,11 @@ def assert_plan_holds(plan: Plan) -> None:
     path = FOLDER / f"{'-'.join([result.profile, *plan.without])}.json"
     path.write_text(result.plan.text(), encoding="utf-8")
     raise AssertionError(
-        "\n".join([*explain(result.verdict), *map(str, result.plan.faults), f"replay: tautolog replay {path}"])
+        "\n".join(
+            [
+                *explain(result.verdict),
+                *map(str, result.plan.faults),
+                f"replay: tautolog replay {shlex.quote(str(path))}",
+            ]
+        )
     )
