@@ -38,9 +38,13 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
         _check_texts(click.get_current_context())
         from_file, by_hand = client_config.read(command_config), config_names.standard(pairs(properties, "-X"))
         source = click.get_current_context().get_parameter_source("bootstrap")
-        configured = from_file.pop("bootstrap.servers", bootstrap)
+        if source is ParameterSource.DEFAULT and "bootstrap.servers" not in from_file | by_hand:
+            client_config.refuse_other_brokers(from_file)
+        configured = from_file.get("bootstrap.servers", bootstrap)
         given = by_hand.pop("bootstrap.servers", configured if source is ParameterSource.DEFAULT else bootstrap)
         addresses = bootstrap if source is ParameterSource.COMMANDLINE else given
+        if "://" in addresses:  # otherwise an SSL:// in the file still asks for security
+            from_file.pop("bootstrap.servers", None)
         return command(*args, cluster=Cluster(addresses, by_hand, from_file, printing.problem), **kwargs)
 
     wrapped.__doc__ = command.__doc__

@@ -63,7 +63,9 @@ class Cluster:
     ) -> None:
         self.warn = warn
         by_hand = config_names.standard(properties)
-        self.security, self.properties = client_config.split(config_names.standard(from_file or {}) | by_hand)
+        configs = config_names.standard(from_file or {}) | by_hand
+        self.security, self.properties = client_config.split(configs, chosen="security.protocol" in by_hand)
+        self.properties.pop("bootstrap.servers", None)
         try:
             self.addresses = values.brokers(bootstrap, self.security.protocol.name if self.security else "PLAINTEXT")
         except ValueError as error:

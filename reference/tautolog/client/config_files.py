@@ -12,6 +12,10 @@ from tautolog_files import UnreadableError, read_text, read_toml, suffix_of
 _NAME: Final = re.compile(r"[\w.${}/*@-]+")
 _SECTIONS: Final = ("[default]", "[kafka]", "[client]", "[producer]", "[consumer]")
 """The parts of an INI file for one cluster. Other names may stand for several clusters, whose configs must not be mixed."""
+_OF_CLUSTER: Final = re.compile(r"(?i:security[._-]protocol|bootstrap[._-]servers|metadata[._-]broker[._-]list)")
+_SWALLOWED: Final = re.compile(rf"({_OF_CLUSTER.pattern})[\s=:]")
+_SWALLOWED_OPTION: Final = re.compile(r"((?:ssl|sasl)\.[a-z.]+)\s*=")
+_CONTINUED: Final = re.compile(r"\n[ \t]*([a-z]+(?:\.[a-z0-9_]+)+|listeners|acks)[ \t]*=")
 
 
 def read_settings(path: Path | None, option: str = "--config") -> dict[str, str]:
@@ -34,21 +38,44 @@ def read_properties(where: str, text: str) -> dict[str, str]:
     """
     import javaproperties
 
-    settings, number = {}, 1
+    settings: dict[str, str] = {}
+    above: dict[str, str] = {}  # the configs of the sections before this one
+    number = 1
     try:
         for entry in javaproperties.parse(text.replace("\n\ufeff", "\n")):  # `cat` leaves a BOM for each file
             line = entry.source.strip()
-            if isinstance(entry, javaproperties.KeyValue) and line.lower() not in _SECTIONS:
+            if line.lower() in _SECTIONS:
+                above = dict(settings)
+            elif isinstance(entry, javaproperties.KeyValue):
                 # Java takes any line as a config. The message does not quote the line, because it may have a password.
                 if not _NAME.fullmatch(entry.key) or (not re.search(r"[=:]", line) and "." not in entry.key):
                     raise InvalidInput(f"{where}, line {number}: expected NAME=VALUE")
                 settings[entry.key] = entry.value if line[-1] == entry.source_stripped[-1] else entry.value.rstrip()
+                cause = _hidden(entry.key, entry.value, line)
+                if _OF_CLUSTER.fullmatch(entry.key) and above.get(entry.key) not in {None, settings[entry.key]}:
+                    cause = f"{entry.key} has another value in a section above: use a file with one of them"
+                if cause:
+                    raise InvalidInput(f"{where}, line {number}: {cause}")
             number += entry.source.count("\n")
     except javaproperties.InvalidUEscapeError:
         raise InvalidInput(
             f"{where}, line {number}: \\u needs four hexadecimal digits; write a backslash as \\\\"
         ) from None
     return settings
+
+
+def _hidden(key: str, value: str, source: str) -> str | None:
+    """Say why a config has become a part of this value. Java would lose it in silence, even if it asks for security."""
+    if key.lower() in {"export", "set"}:
+        return f"this is a line for a shell: write NAME=VALUE without {key}, with Kafka's name of the config"
+    found = _SWALLOWED.search(value)
+    if key.endswith("jaas.config"):  # up to the last semicolon, a login module has options that look like configs
+        value, source = (text.rpartition(";")[2] if ";" in text else "" for text in (value, source))
+    if continued := _CONTINUED.search(source):
+        return f"the backslash at the end makes {continued[1]} a part of {key}: write a backslash as \\\\"
+    if found := found or _SWALLOWED_OPTION.search(value):
+        return f"{found[1]} is a part of the value of {key}: write each config in its own line"
+    return None
 
 
 def _flat(name: str, value: object) -> dict[str, str]:

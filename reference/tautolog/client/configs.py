@@ -27,6 +27,7 @@ _OF_LIBRARY: Final = ("client.id", "client.rack", "client.dns.lookup", "proxy.ur
 """The configs with a text that kafka-python gets. For the others it wants objects, or they make a client act as the application."""
 _ONLY_BY_HAND: Final = ("api.version", "group.instance.id")
 """More of them, which only `-X` passes on."""
+_ADDRESSES: Final = re.compile(r"(?i)(?!https?:)(\w+://)?(\[[\w:]+\]|[\w-]*[a-z.][\w.-]*):\d{1,5}([\s,].*)?")
 UNUSED: Final = ("enable.auto.commit", "transactional.id", "partitioner", "partition.assignment.strategy")
 """A command commits only what it has printed, must not fence a producer, and cannot load a class."""
 
@@ -36,8 +37,21 @@ def read(path: Path | None) -> dict[str, str]:
     return config_names.standard(read_settings(path, "--command-config"))
 
 
-def split(properties: dict[str, str]) -> tuple[ClientSecurity | None, dict[str, str]]:
-    """Return the security that these configs describe, if they have any, and the other configs."""
+def refuse_other_brokers(from_file: Mapping[str, str]) -> None:
+    """Refuse a file that has its brokers under another name. Call it before a command falls back to the default cluster."""
+    for name, value in from_file.items():
+        of_client = name in _OF_LIBRARY or name.startswith(_SECURITY) or config_names.is_common(name)
+        named = re.search(r"bootstrap(?!.*\.ms$)|(^|\.)(brokers?|servers|broker\.list)$", name)
+        if value and "schema.registry." not in name and (named or (_ADDRESSES.fullmatch(value) and not of_client)):
+            advice = "name it bootstrap.servers, or give --bootstrap"
+            raise InvalidInput(f"--command-config has no bootstrap.servers, but {name} may name a cluster: {advice}")
+
+
+def split(properties: dict[str, str], *, chosen: bool = False) -> tuple[ClientSecurity | None, dict[str, str]]:
+    """Return the security that these configs describe, if they have any, and the other configs.
+
+    `chosen` says that `security.protocol` is from the command line, so that it wins over all that the file asks for.
+    """
     properties = config_names.standard(properties)
     others = {name: value for name, value in properties.items() if not name.startswith(_SECURITY)}
     settings = {name: value for name, value in properties.items() if name not in others}
@@ -52,6 +66,12 @@ def split(properties: dict[str, str]) -> tuple[ClientSecurity | None, dict[str, 
                 choices = "SSL, SASL_SSL or SASL_PLAINTEXT"
                 raise InvalidInput(f"{name} needs security.protocol, with exactly this name: choose {choices}")
         return None, others
+    protocol = settings["security.protocol"].upper()
+    for name, value in others.items():
+        asked = value.upper() if name.endswith("security.protocol") and "schema.registry." not in name else ""
+        if not chosen and any(part in asked and part not in protocol for part in ("SSL", "SASL")):
+            advice = "choose with -X security.protocol=…"
+            raise InvalidInput(f"{name} is {value}, but security.protocol is {protocol}: {advice}")
     try:
         security = ClientSecurity(settings)
         if security.mechanism == OAUTHBEARER:
@@ -62,10 +82,10 @@ def split(properties: dict[str, str]) -> tuple[ClientSecurity | None, dict[str, 
 
 
 def _asks_for_security(name: str, value: str) -> bool:
-    """Recognise a config for security behind a prefix, such as `producer.` or `spring.kafka.`, or with a typing error."""
+    """Recognise a config for security behind a prefix, such as `producer.` or `spring.kafka.`, or with a typing error, or `SSL://`."""
     if "schema.registry." in name:
         return False
-    if re.search(r"(?i)^\W*(sasl_ssl|sasl_plaintext|ssl)\W*$", value):
+    if re.search(r"(?i)^\W*(sasl_ssl|sasl_plaintext|ssl)\W*$|(^|[\s,])\w*(ssl|tls|sasl)\w*://", value):
         return True
     return re.search(r"\.sasl\.|(kafka|producer|consumer|admin|properties|default)\.ssl\.", name) is not None
 

@@ -10,9 +10,10 @@ import pytest
 from tautolog import values
 from tautolog.cli import option_types
 from tautolog.cli.main import tautolog
+from tautolog.cli.remote import cluster_options
 from tautolog.client import configs, lines, positions, records
 from tautolog.client.cluster import Cluster
-from tautolog.client.config_files import read_settings
+from tautolog.client.config_files import read_properties, read_settings
 from tautolog.client.errors import InvalidInput
 from tautolog.client.positions import Position
 
@@ -210,3 +211,71 @@ def test_binary_data_passes_unchanged(data):
 
 def test_raw_input_keeps_the_marks_of_text():
     assert read(b"\xef\xbb\xbfa\r\n", raw=True) == [b"\xef\xbb\xbfa\r"]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "client.id=C:\\app\\\nsecurity.protocol=SSL",
+        "client.id=a\\\nsecurity.protocol: SSL",
+        "client.id=a security.protocol=SSL",
+        "client.id=a, bootstrap.servers=a:1",
+        "log.dirs=C:\\data\\\nauthorizer.class.name=a.B",
+        "log.dirs=/a ssl.client.auth=required",
+        "sasl.jaas.config=a.B required;\\\nssl.client.auth=required",
+        "export KAFKA_SECURITY_PROTOCOL=SSL",
+        "export KAFKA_BROKERS=a:1",
+        "[producer]\nsecurity.protocol=SSL\n[consumer]\nsecurity.protocol=PLAINTEXT",
+        "[producer]\nbootstrap.servers=a:1\n[consumer]\nbootstrap.servers=b:1",
+    ],
+)
+def test_config_that_another_would_hide_is_refused(text):
+    with pytest.raises(InvalidInput, match=r"^f, line \d: "):
+        read_properties("f", text)
+
+
+def test_value_may_continue_with_options_and_addresses():
+    text = 'sasl.jaas.config=a.B required \\\n ssl.protocol="SSL";\nbootstrap.servers=a:1,\\\n ssl.b.org:2'
+    assert list(read_properties("f", text).values()) == ['a.B required ssl.protocol="SSL";', "a:1,ssl.b.org:2"]
+
+
+@pytest.fixture
+def cluster_of(tmp_path, monkeypatch):
+    """The cluster that a command would use with this file. Nothing connects to it."""
+    monkeypatch.delenv("TAUTOLOG_BOOTSTRAP", raising=False)
+
+    def chosen(text, *arguments):
+        (file := tmp_path / "client.properties").write_text(text)
+        command = click.command()(cluster_options(lambda cluster: cluster))
+        return str(command.main(["--command-config", str(file), *arguments], standalone_mode=False))
+
+    return chosen
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "bootstrap.servers=SSL://a:1",
+        "spring.kafka.bootstrap-servers=a:1,SASL_SSL://b:1",
+        "security.protocol=PLAINTEXT\nconsumer.security.protocol=SSL",
+        "security.protocol=PLAINTEXT\nKAFKA_SECURITY_PROTOCOL=sasl_ssl",
+    ],
+)
+def test_only_an_explicit_choice_turns_off_the_security_of_a_file(cluster_of, text):
+    with pytest.raises(InvalidInput, match=r"security\.protocol"):
+        cluster_of(text, "--bootstrap", "c:1")
+    assert cluster_of(text, "--bootstrap", "c:1", "-X", "security.protocol=PLAINTEXT") == "c:1"
+
+
+@pytest.mark.parametrize(
+    "text", ["spring.kafka.bootstrap-servers=a", "bootstrap.server=a", "KAFKA_BROKERS=a", "kafka.url=a:1,b:2"]
+)
+def test_brokers_under_another_name_do_not_mean_the_default_cluster(cluster_of, text):
+    with pytest.raises(InvalidInput, match="give --bootstrap"):
+        cluster_of(text)
+    assert cluster_of(text, "--bootstrap", "c:1") == cluster_of(f"{text}\nbootstrap.servers=c:1") == "c:1"
+
+
+def test_address_of_another_service_is_no_broker(cluster_of):
+    text = "schema.registry.url=a:1\nproxy.url=socks5://a:1\nbootstrap.timeout.ms=1\nclient.id=a:1"
+    assert cluster_of(text) == "127.0.0.1:9092"
