@@ -17,10 +17,11 @@ from tautolog_checkers.history.problems import HistoryError, short
 from tautolog_checkers.kafka.checker import check_kafka
 from tautolog_checkers.kafka.rules import Rules
 from tautolog_checkers.linearizability.checker import check_linearizability
+from tautolog_checkers.linearizability.doubts import refuse_doubtful
 from tautolog_checkers.linearizability.limits import Budget, LimitReached
 from tautolog_checkers.linearizability.models import ModelError, adapt, is_ours, load_model
 from tautolog_checkers.linearizability.models.base import Model, ShapeError
-from tautolog_checkers.linearizability.recognise import recognise_model
+from tautolog_checkers.linearizability.recognise import KNOWN, recognise_model
 from tautolog_checkers.verdict import Outcome, Verdict
 from tautolog_files import parse_json
 
@@ -66,7 +67,7 @@ def check_history(
     if model is None:
         model = recognise_model(history)
         if model is None:
-            if not any(True for _ in pair(history)):  # `pair` refuses a completion without an invocation
+            if not any(True for _ in pair(history, KNOWN)):  # `pair` refuses a completion without an invocation
                 return Verdict(outcome=Outcome.UNKNOWN, reason="no operations")
             raise CheckError("no model is recognised by content; name one with --model")
     if model == "kafka":
@@ -88,6 +89,8 @@ def check_history(
         raise CheckError(f"--ww-deps is for sends and polls; this is a history of {chosen.name}")
     try:
         verdict = check_linearizability(history, chosen, initial=first, budget=budget, certificate=certificate)
+        if verdict.outcome is Outcome.VIOLATED and is_ours(chosen):
+            refuse_doubtful(history, chosen, first, budget)
     except (HistoryError, LimitReached, MemoryError):
         raise
     except Exception as error:

@@ -21,7 +21,7 @@ from tautolog_checkers.gc_pause import gc_paused
 from tautolog_checkers.history.edn_values import Keyword, Symbol, Tagged, hashable
 from tautolog_checkers.history.events import TYPES, Event, History, distinct, make_event
 from tautolog_checkers.history.problems import DEPTH, LOOK, PIECE, Problems, short, utf8
-from tautolog_checkers.history.values import is_steps
+from tautolog_checkers.history.values import is_steps, real
 
 TOKEN = re.compile(
     r'"[^"\\]*+(?:\\.[^"\\]*+)*+"|#_|##-?\w+|#\{|[\[\](){}]|;[^\n]*|\\.[^\s,\[\](){}";]*|[^\s,\[\](){}";]+|"', re.DOTALL
@@ -72,7 +72,7 @@ def atom(token: str) -> Any:
         except ValueError:
             raise ValueError("a number of fewer digits") from None
     if REAL.match(token):
-        return float(token.rstrip("M"))
+        return real(token.rstrip("M"))
     if first == "\\":
         return CHARACTERS.get(token[1:], token[1:])
     return Symbol(token)
@@ -199,6 +199,14 @@ def _tag(current: list[Any], tag: str) -> None:
         return
     else:
         current[-1] = Tagged(tag, current[-1])
+
+
+_CR = re.compile(rb'("[^"\\]*+(?:\\.[^"\\]*+)*+"|;[^\r\n]*+|\\[^\r])|\r\n?', re.DOTALL)
+
+
+def with_line_feeds(data: bytes) -> bytes:
+    """Replace CR and CRLF by a line feed, but not in strings, where they are data."""
+    return _CR.sub(lambda match: match[1] or b"\n", data)
 
 
 def read_edn(data: bytes, problems: Problems) -> History:
@@ -395,7 +403,7 @@ def dump_edn(value: Any) -> str:
         return str(value)
     if isinstance(value, str):
         return json.dumps(value, ensure_ascii=False)
-    if isinstance(value, float) and not math.isfinite(value):
+    if type(value) is float and not math.isfinite(value):
         return "##NaN" if math.isnan(value) else "##Inf" if value > 0 else "##-Inf"
     if isinstance(value, int | float):
         return repr(value)

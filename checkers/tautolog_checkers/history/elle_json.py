@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import re
 from typing import Any
 
 from tautolog_checkers.history.events import Event, History, distinct, make_event
 from tautolog_checkers.history.problems import DEPTH, LOOK, Problems, refuse_deep, utf8
+from tautolog_checkers.history.values import DECODER
 
-_DECODER = json.JSONDecoder()
 _BLANKS = re.compile(r"[ \t\r\n]*")
 _NEXT = re.compile(r"\n[\s,]*(?=\{)")
 """After a malformed element, reading continues at the next line that begins an object."""
@@ -36,7 +35,7 @@ def read_elle_json(data: bytes, problems: Problems) -> History:
                 )
             break
         try:
-            fields, after = _DECODER.raw_decode(text, position)
+            fields, after = DECODER.raw_decode(text, position)
             refuse_deep(fields, after - position)
             position = after
         except (ValueError, RecursionError) as error:

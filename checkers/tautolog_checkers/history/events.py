@@ -7,7 +7,8 @@ system. They are not operations.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+import re
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import Any, TypeAlias
 
 from tautolog_checkers.history.problems import Problems
@@ -19,6 +20,18 @@ TYPES = {name: name for name in (INVOKE, OK, FAIL, INFO)}
 FIELDS = ("index", "time", "process", "type", "f", "value")
 LANES = ("nemesis", "broker", "controller", "network", "disk", "cluster")
 """Processes whose names begin like this are not clients."""
+CLIENT_NAME = f"a client whose name does not begin with {', '.join(LANES)} (these name parts of the system)"
+
+_CARRY_VALUE = {
+    OK: frozenset({"read", "get", "dequeue", "pop"}),
+    INVOKE: frozenset({"write", "put", "add", "remove", "increment", "decrement"}),
+}
+"""The events in which a missing value would pass as null."""
+_VALUE_NAME = re.compile(
+    r":?(?:v|val|values?|res|results?|ret|retval|return(?:ed)?|response|reply|out|output|data|input|args?|argument"
+    r"|amount|delta|element|item|payload|\w+[-_]?value)",
+    re.IGNORECASE,
+)
 
 Key: TypeAlias = Any
 """A history can have many objects: partitions, registers, queues. A key names one of them. It is any hashable value."""
@@ -104,6 +117,20 @@ def is_client(process: Any) -> bool:
     return not isinstance(process, str) or not process.startswith(LANES)
 
 
+def acts_as_client(event: Event, functions: Container[str] | None) -> bool:
+    """Return whether an event of the system looks like a part of an operation with one of `functions` (None: any).
+
+    To leave it out could hide a violation. Jepsen's own `nemesis` is no client whatever it does, and a part of the
+    system can crash or close just as a client can.
+    """
+    return (
+        event.type != INFO
+        and event.process != "nemesis"
+        and event.f not in {"crash", "close"}
+        and (functions is None or event.f in functions)
+    )
+
+
 def make_event(fields: Any, number: int, line: int, problems: Problems) -> Event | None:
     """Make an event from a mapping. Returns None if it is malformed and the reader is lenient.
 
@@ -141,6 +168,11 @@ def make_event(fields: Any, number: int, line: int, problems: Problems) -> Event
     extra = None
     if len(fields) > 3 and any(name not in FIELDS for name in fields):
         extra = {name: value for name, value in fields.items() if name not in FIELDS}
+        if "value" not in fields and f in _CARRY_VALUE.get(kind, ()) and is_client(process):
+            other = next((name for name in extra if _VALUE_NAME.fullmatch(str(name))), None)
+            if other is not None:
+                problems.report(line, f'the value of the {f} in a field "value", also if it is null', f'only "{other}"')
+                return None
     return Event(index, process, kind, f, fields.get("value"), time, extra, line)
 
 

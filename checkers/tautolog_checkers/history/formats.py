@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
-from tautolog_checkers.history.edn import read_edn, write_edn
+from tautolog_checkers.history.edn import read_edn, with_line_feeds, write_edn
 from tautolog_checkers.history.elle_json import read_elle_json
 from tautolog_checkers.history.events import History
 from tautolog_checkers.history.jsonl import read_lines, write_jsonl
-from tautolog_checkers.history.loading import MAGIC, load
+from tautolog_checkers.history.loading import MAGIC, line_feeds, load
 from tautolog_checkers.history.packed import read_packed, write_packed
 from tautolog_checkers.history.polylin import read_polylin
 from tautolog_checkers.history.porcupine import read_etcd, read_key_value
@@ -80,6 +81,12 @@ def _room(data: bytes, name: str) -> int:
     return copies * len(data) + (data.count(b"\n") * LINE if copies > 1 else 0)
 
 
+def _line_feeds(name: str | None, data: bytes) -> bytes:
+    """Only in EDN can a string have a CR without an escape."""
+    plain = line_feeds(data)
+    return with_line_feeds(data) if (name or recognise(plain)) in {"edn", "porcupine-kv"} else plain
+
+
 def read_history(
     path: str | Path,
     *,
@@ -105,7 +112,7 @@ def read_history(
     """
     if room is not None:
         room(expand(path).stat().st_size)
-    data = load(path)
+    data = load(path, partial(_line_feeds, format))
     name = format or recognise(data)
     if room is not None:
         room(_room(data, name))

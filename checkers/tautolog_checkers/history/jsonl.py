@@ -10,6 +10,7 @@ Empty lines are ignored. A line that is not JSON, not an object or not an event 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import IO, Any
@@ -19,10 +20,10 @@ from tautolog_checkers.history.edn_values import Tagged, hashable
 from tautolog_checkers.history.events import FIELDS, TYPES, Event, History, distinct, make_event
 from tautolog_checkers.history.loading import load
 from tautolog_checkers.history.problems import DEPTH, LOOK, MARK, Problems, lines, refuse_deep
-from tautolog_checkers.history.values import is_steps
+from tautolog_checkers.history.values import DECODER, LONG_NUMBER, LongNumber, is_steps, real
 from tautolog_files import json_objects
 
-_scan: Callable[[str, int], tuple[Any, int]] = json.JSONDecoder().scan_once  # type: ignore[attr-defined]  # the C scanner, without a call around it
+_scan: Callable[[str, int], tuple[Any, int]] = DECODER.scan_once  # type: ignore[attr-defined]  # the C scanner, without a call around it
 _FIELD_COUNT = len(FIELDS)
 
 
@@ -138,6 +139,7 @@ def dump_event(event: Event) -> str:
 
 
 SET, TAG, MAP = "#edn/set", "#edn/tag", "#edn/map"
+_REAL = re.compile(r"-?[0-9]+(?:\.[0-9]+)?(?:E[+-][0-9]+)?")
 
 
 def _plain(value: Any) -> Any:
@@ -153,6 +155,8 @@ def _plain(value: Any) -> Any:
         return {MAP: [[_plain(key), _plain(item)] for key, item in value.items()]}
     if isinstance(value, set | frozenset):
         return {SET: sorted(map(_plain, value), key=repr)}
+    if kind is LongNumber:
+        return {LONG_NUMBER: value.digits}
     if isinstance(value, Tagged):
         return {TAG: [value.tag, _plain(value.value)]}
     return value
@@ -178,6 +182,8 @@ def _restored(value: Any) -> Any:
         ((name, inner),) = restored.items()
         if name == SET and isinstance(inner, list):
             return frozenset(map(hashable, inner))
+        if name == LONG_NUMBER and isinstance(inner, str) and _REAL.fullmatch(inner):
+            return real(inner)
         if name == TAG and isinstance(inner, list) and len(inner) == 2 and isinstance(inner[0], str):
             return Tagged(*inner)
         if name == MAP and isinstance(inner, list) and all(isinstance(pair, list) and len(pair) == 2 for pair in inner):

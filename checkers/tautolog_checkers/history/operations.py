@@ -6,9 +6,9 @@ completed, or if its process began another one before. A completion without an i
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 
-from tautolog_checkers.history.events import FAIL, INVOKE, OK, Event, History, is_client
+from tautolog_checkers.history.events import CLIENT_NAME, FAIL, INVOKE, OK, Event, History, acts_as_client, is_client
 from tautolog_checkers.history.problems import LOOK
 
 
@@ -52,13 +52,18 @@ class Operation:
         return self.completed is not None and self.completed.type == FAIL
 
 
-def pair(history: History) -> Iterator[Operation]:
+def pair(history: History, functions: Container[str] | None = ()) -> Iterator[Operation]:
     """The operations of all clients, in the order of their ends.
 
     An operation without a completion ends when its process begins the next one, or after all others.
 
+    Args:
+        history: the events.
+        functions: those that only a client may call; None for all.
+
     Raises:
-        HistoryError: a completion has no invocation or another function, and the reader was not lenient.
+        HistoryError: a completion has no invocation or another function, or a part of the system calls one of
+            `functions`, and the reader was not lenient.
 
     """
     problems = history.problems
@@ -72,6 +77,8 @@ def pair(history: History) -> Iterator[Operation]:
         if client is None:
             client = clients[process] = is_client(process)
         if not client:
+            if acts_as_client(event, functions):
+                problems.report(event.line, CLIENT_NAME, f"{event.f} by {process}")
             continue
         if event.type == INVOKE:
             if process in pending:

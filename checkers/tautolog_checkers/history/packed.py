@@ -26,7 +26,7 @@ from typing import Any, BinaryIO, TypeAlias
 
 import attrs
 
-from tautolog_checkers.history.events import INFO, INVOKE, OK, Event, History, distinct, is_client
+from tautolog_checkers.history.events import INFO, INVOKE, OK, Event, History, acts_as_client, distinct, is_client
 from tautolog_checkers.history.jsonl import dump_event, read_lines
 from tautolog_checkers.history.loading import MAGIC
 from tautolog_checkers.history.problems import Problems
@@ -158,7 +158,7 @@ def _only_log_blocks(file: BinaryIO) -> Iterator[LogBlock]:
 
 def _is_operation(event: Event) -> bool:
     """Whether an event is needed to check a log. An `info` completion is not: it means the same as no completion."""
-    return is_client(event.process) and event.type != INFO
+    return event.type != INFO if is_client(event.process) else acts_as_client(event, ("append", "read"))
 
 
 def read_packed(data: bytes, problems: Problems) -> History:

@@ -2,7 +2,58 @@
 
 from __future__ import annotations
 
+import json
+import math
+from decimal import Context, Decimal
 from typing import Any
+
+LONG_NUMBER = "#edn/decimal"
+"""Marks a `LongNumber` in hashable form and in JSON Lines."""
+
+
+class LongNumber(float):
+    """A number with digits that a float would lose. It is compared by all of them."""
+
+    __slots__ = ("digits",)
+
+    def __init__(self, text: str) -> None:
+        exact = Context(prec=len(text), Emin=-(10**17), Emax=10**17, traps=[])
+        number = exact.normalize(exact.create_decimal(text))
+        self.digits = str(number) if number.as_tuple().exponent else f"{number}.0"
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, LongNumber) and self.digits == other.digits
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __hash__(self) -> int:
+        return hash(self.digits)
+
+    def __repr__(self) -> str:
+        return self.digits
+
+
+def real(text: str) -> float:
+    """Read a number with a fraction or an exponent. It is a plain float if a float can be printed as this text.
+
+    >>> real("0.10000000000000001"), real("9007199254740993.0"), real("1e400")
+    (0.1, 9007199254740993.0, 1E+400)
+
+    """
+    number = float(text)
+    if (len(text) < 16 and 1e-300 < abs(number) < math.inf) or repr(number) == text:
+        return number
+    digits = text.lower().partition("e")[0].replace(".", "").lstrip("+-0").rstrip("0")
+    if not digits or (
+        0 < abs(number) < math.inf
+        and Decimal(text) in {Decimal(repr(number)), Decimal(f"{number:.{len(digits) - 1}e}")}
+    ):
+        return number
+    return LongNumber(text)
+
+
+DECODER = json.JSONDecoder(parse_float=real)
 
 
 def freeze(value: Any) -> Any:
@@ -17,6 +68,8 @@ def freeze(value: Any) -> Any:
         return value
     if kind is bool or kind is float:
         return kind.__name__, value
+    if kind is LongNumber:
+        return LONG_NUMBER, value.digits
     if isinstance(value, list | tuple):
         return "list", *map(freeze, value)
     if isinstance(value, dict):

@@ -172,7 +172,7 @@ def decode(history: History) -> Decoded:
     """
     decoded = Decoded()
     reader = _Reader(history.problems)
-    for operation in pair(history):
+    for operation in pair(history, {*TRANSACTIONS, *ASSIGNMENTS, *MOVES, *WORKER}):
         f = operation.invoked.f
         decoded.operations += 1
         if f in TRANSACTIONS:

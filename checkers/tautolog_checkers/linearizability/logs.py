@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tautolog_checkers.linearizability.conflicts import Answer, Conflict, Inapplicable
-from tautolog_checkers.linearizability.operations import FOREVER, UNKNOWN, Op
+from tautolog_checkers.linearizability.operations import FOREVER, UNKNOWN, Op, quoted
 
 NAME = "log positions, linear"
 
@@ -77,7 +77,7 @@ class _Contents:
         if self.values[offset] == value:
             return None
         other = self.first.get(offset)
-        reason = f"offset {offset} holds {self.values[offset]!r} and {value!r}"
+        reason = f"offset {offset} holds {quoted(self.values[offset])} and {quoted(value)}"
         return Conflict(reason, (op,) if other is None else (other, op))
 
     def explain(self, unknown: dict[object, Op]) -> Conflict | None:
@@ -91,10 +91,10 @@ class _Contents:
             op = unknown.get(value)
             reader = self.first[offset]
             if op is None:
-                return Conflict(f"{value!r} was read at offset {offset} and never appended there", (reader,))
+                return Conflict(f"{quoted(value)} was read at offset {offset} and never appended there", (reader,))
             if value in taken:
                 other = self.first[taken[value]]
-                return Conflict(f"{value!r} was read at two offsets and appended once", (other, reader))
+                return Conflict(f"{quoted(value)} was read at two offsets and appended once", (other, reader))
             taken[value] = offset
             self.assigned[op.index] = offset
         return None

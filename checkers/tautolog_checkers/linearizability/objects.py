@@ -28,7 +28,7 @@ def subjects(history: History, model: Model) -> tuple[dict[Any, list[Op]], int]:
     count = 0
     functions = model.functions
     decode, readonly, partition = model.decode, model.readonly, model.partition
-    for operation in pair(history):
+    for operation in pair(history, functions or None):
         invoked, completed = operation.invoked, operation.completed
         if functions and invoked.f not in functions:
             history.problems.report(invoked.line, f"one of {', '.join(functions)} ({model.name})", invoked.f)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
+from tautolog_checkers.history.values import LONG_NUMBER
+
 FOREVER: Final = 1 << 62
 """The return of an operation that never returned. It may take effect at any time after its call, or never."""
 
@@ -85,6 +87,12 @@ class Op:
 
 def text_of(value: Any) -> str:
     """A state or a value in hashable form, as text."""
+    if isinstance(value, tuple) and len(value) == 2:
+        kind, inner = value
+        if isinstance(inner, float | bool) and kind == type(inner).__name__:
+            return text_of(inner)
+        if kind == LONG_NUMBER:
+            return str(inner)
     if isinstance(value, tuple | list):
         items = value[1:] if value and value[0] == "list" else value
         return "empty" if value == ("empty",) else f"[{', '.join(map(text_of, items))}]"
@@ -93,3 +101,8 @@ def text_of(value: Any) -> str:
     if value is None or isinstance(value, bool | str):
         return json.dumps(value, ensure_ascii=False)
     return repr(value)
+
+
+def quoted(value: Any) -> str:
+    """A value in hashable form for a sentence, without the marks of that form."""
+    return text_of(value) if isinstance(value, tuple) else repr(value)

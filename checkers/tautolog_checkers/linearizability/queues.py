@@ -17,7 +17,7 @@ from itertools import accumulate
 
 from tautolog_checkers.linearizability.conflicts import Answer, Conflict, Inapplicable
 from tautolog_checkers.linearizability.models.queue import EMPTY, PUTS
-from tautolog_checkers.linearizability.operations import FOREVER, UNKNOWN, Op
+from tautolog_checkers.linearizability.operations import FOREVER, UNKNOWN, Op, quoted
 
 NAME = "queue patterns, O(n log n)"
 _BEFORE = -1
@@ -50,7 +50,7 @@ def check_queue(ops: Sequence[Op], initial: tuple[object, ...] = ()) -> Answer:
     pairs = [(putting, taking) for value, putting in enqueued.items() if (taking := get(value)) is not None]
     if len(pairs) < len(dequeued):
         strange = next(taking for value, taking in dequeued.items() if value not in enqueued)
-        return Conflict(f"{strange.result!r} was dequeued and never enqueued", (strange,))
+        return Conflict(f"{quoted(strange.result)} was dequeued and never enqueued", (strange,))
     left: list[Op] = []
     if len(pairs) < len(enqueued):
         left = [putting for value, putting in enqueued.items() if value not in dequeued and putting.ret < FOREVER]
@@ -63,7 +63,7 @@ def _dequeued_twice(ops: Sequence[Op], initial: tuple[object, ...], first: Op, s
     """Handle a value that was dequeued twice. It is a conflict, unless the value was also enqueued twice."""
     if initial.count(second.result) + sum(op.f in PUTS and op.argument == second.result for op in ops) > 1:
         return Inapplicable("a value is enqueued twice")
-    return Conflict(f"{second.result!r} was dequeued twice", (first, second))
+    return Conflict(f"{quoted(second.result)} was dequeued twice", (first, second))
 
 
 Pairs = list[tuple[Op, Op]]
@@ -79,7 +79,7 @@ def _order(pairs: Pairs, sure: list[tuple[int, int]]) -> Conflict | None:
     for putting, taking in pairs:
         call, ret = putting.call, taking.ret
         if ret < call:
-            return Conflict(f"{taking.result!r} was dequeued before it was enqueued", (taking, putting))
+            return Conflict(f"{quoted(taking.result)} was dequeued before it was enqueued", (taking, putting))
         while ends[at] < call:
             at += 1
         if latest[at] > ret:
@@ -99,7 +99,7 @@ def _left_behind(pairs: Pairs, left: list[Op]) -> Conflict | None:
 
 def _out_of_order(first: Op, first_taking: Op | None, second: Op, taking: Op) -> Conflict:
     when = "before it" if first_taking is not None else "although it never was"
-    reason = f"{first.argument!r} was enqueued before {second.argument!r}, and {second.argument!r} was dequeued {when}"
+    reason = f"{quoted(first.argument)} was enqueued before {quoted(second.argument)}, and {quoted(second.argument)} was dequeued {when}"
     ops = (first, first_taking, second, taking)
     return Conflict(reason, tuple(op for op in ops if op is not None and op.index >= 0))
 

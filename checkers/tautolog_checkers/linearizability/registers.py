@@ -12,7 +12,7 @@ from bisect import bisect_left
 from collections.abc import Sequence
 
 from tautolog_checkers.linearizability.conflicts import Answer, Conflict, Inapplicable
-from tautolog_checkers.linearizability.operations import FOREVER, Op, text_of
+from tautolog_checkers.linearizability.operations import FOREVER, Op, quoted
 
 NAME = "zones of unique writes, O(n log n)"
 
@@ -34,9 +34,9 @@ def check_register(ops: Sequence[Op], initial: object = None) -> Answer:
             continue
         write = writes.get(op.result)
         if write is None:
-            return Conflict(f"{op.result!r} was read and never written", (op,))
+            return Conflict(f"{quoted(op.result)} was read and never written", (op,))
         if op.ret < write.call:
-            return Conflict(f"{op.result!r} was read before it was written", (op, write))
+            return Conflict(f"{quoted(op.result)} was read before it was written", (op, write))
         read.add(op.result)
         zone = zones[op.result]
         if op.ret < zone[0].ret:
@@ -72,4 +72,4 @@ def _overlap(
 
 def _conflict(one: object, other: object, zones: dict[object, list[Op]], writes: dict[object, Op]) -> Conflict:
     ops = {op.index: op for value in (one, other) for op in (writes[value], *zones[value]) if op.index >= 0}
-    return Conflict(f"the register held {text_of(one)} both before and after {text_of(other)}", tuple(ops.values()))
+    return Conflict(f"the register held {quoted(one)} both before and after {quoted(other)}", tuple(ops.values()))

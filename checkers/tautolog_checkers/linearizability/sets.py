@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tautolog_checkers.linearizability.conflicts import Answer, Conflict, Inapplicable
-from tautolog_checkers.linearizability.operations import UNKNOWN, Op
+from tautolog_checkers.linearizability.operations import UNKNOWN, Op, quoted
 
 NAME = "inclusion order, O(n log n)"
 
@@ -41,7 +41,7 @@ def check_set(ops: Sequence[Op], initial: frozenset[object] = frozenset()) -> An
             level += 2
             for element in result - seen:
                 if element not in added:
-                    return Conflict(f"{element!r} was read and never added", (read,))
+                    return Conflict(f"{quoted(element)} was read and never added", (read,))
                 levels.append((level - 1, added[element]))
             seen = result
         levels.append((level, read))
@@ -53,9 +53,10 @@ def check_set(ops: Sequence[Op], initial: frozenset[object] = frozenset()) -> An
 def _apart(read: Op, before: Op | None, missing: frozenset[object]) -> Conflict:
     element = min(missing, key=repr)
     if before is None:
-        return Conflict(f"operation {read.index} misses {element!r}, which was there at first", (read,))
+        return Conflict(f"operation {read.index} misses {quoted(element)}, which was there at first", (read,))
     return Conflict(
-        f"operation {before.index} saw {element!r} and operation {read.index} another set without it", (before, read)
+        f"operation {before.index} saw {quoted(element)} and operation {read.index} another set without it",
+        (before, read),
     )
 
 

@@ -12,7 +12,7 @@ from typing import Any, cast
 
 import attrs
 
-from tautolog_checkers.history.events import FAIL, INVOKE, OK, Event, is_client
+from tautolog_checkers.history.events import CLIENT_NAME, FAIL, INVOKE, OK, Event, acts_as_client, is_client
 from tautolog_checkers.history.jsonl import dump_event, read_lines
 from tautolog_checkers.history.problems import Problems
 from tautolog_checkers.linearizability.configurations import ConfigurationSearch, Pending
@@ -59,7 +59,10 @@ class Stream:
 
         """
         self._position += 1
-        if self.violation is None and is_client(event.process):
+        if not is_client(event.process):
+            if acts_as_client(event, self._model.functions or None):
+                raise ShapeError(CLIENT_NAME, f"{event.f} by {event.process}")
+        elif self.violation is None:
             (self._begin if event.type == INVOKE else self._end)(event, self._position - 1)
         return self.outcome
 
