@@ -15,7 +15,7 @@ from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options, option_or_config
 from tautolog.client import positions, records
 from tautolog.client.cluster import Cluster
-from tautolog.client.errors import Failed
+from tautolog.client.errors import ClientError
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.fetching import Fetcher, Gaps
 from tautolog.client.reading.member import Member, committed_offsets
@@ -114,8 +114,8 @@ def _end(_number: int, _frame: Any) -> None:
     raise KeyboardInterrupt
 
 
-def _stop(reason: str) -> NoReturn:
-    raise Failed(f"{reason}; to continue after it, use tautolog group reset")
+def _stop(error: ClientError) -> NoReturn:
+    raise type(error)(f"{error.message}; to continue after it, use tautolog group reset")
 
 
 class _Writer:
@@ -151,7 +151,7 @@ def _print(fetcher: Fetcher, member: Member | None, out: _Writer, *, follow: boo
             for record in fetcher.poll() if settled else ():
                 if not out.write(record):
                     break
-        except Failed:
+        except ClientError:
             _finish(fetcher, member, out)
             raise
         _finish(fetcher, member, out)

@@ -11,9 +11,9 @@ import click
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options, option_or_config, pair
-from tautolog.client import lines, nulls, records
+from tautolog.client import lines, nulls, positions, records
 from tautolog.client.cluster import Cluster
-from tautolog.client.errors import ClientError, InvalidInput
+from tautolog.client.errors import ClientError, InvalidInput, Warn
 from tautolog.client.sending import FLUSH_SECONDS, Sender
 
 ACKS: Final[dict[str, int]] = {"all": -1, "1": 1, "0": 0}
@@ -77,11 +77,10 @@ def produce(
         raise Usage("JSON is text: leave out --raw")
     shared = [(name, value.encode()) for name, value in (pair(text, "--header") for text in headers)]
     if as_json:
-        outgoing: Iterator[records.Outgoing] = (
-            records.from_json(line, f"line {number}") for number, line in lines.of_text(sys.stdin.buffer)
-        )
+        outgoing = _json_records(lines.of_text(sys.stdin.buffer), cluster.warn)
     else:
-        outgoing = _records(lines.of_data(sys.stdin.buffer, cluster.warn, raw=raw), key_separator)
+        separator = records.unescaped(key_separator or "")
+        outgoing = _records(lines.of_data(sys.stdin.buffer, cluster.warn, raw=raw, separator=separator), key_separator)
     acks = option_or_config(cluster, "acks", "acks")
     compression = option_or_config(cluster, "compression", "compression.type")
     config = {
@@ -106,6 +105,18 @@ def produce(
         else:
             sender.finish()
     printing.line(f"produced {printing.count(sender.done, 'record')} to {topic}")
+
+
+def _json_records(found: Iterator[tuple[int, str]], warn: Warn) -> Iterator[records.Outgoing]:
+    """Yield one record for each line. A doubtful timestamp gets a warning, because a copy of a topic must keep it."""
+    warned = False
+    for number, line in found:
+        record = records.from_json(line, f"line {number}")
+        if not warned and (advice := positions.as_other_time(str(record.timestamp))):
+            warned = True
+            taken = f"timestamp {record.timestamp} is sent as milliseconds since 1970, but looks like another unit"
+            warn(f"line {number}: {taken}, and retention counts from it: {advice}")
+        yield record
 
 
 def _records(found: Iterator[tuple[int, bytes]], written: str | None) -> Iterator[records.Outgoing]:

@@ -15,7 +15,7 @@ import click
 
 from tautolog.cli import logs, option_types, printing
 from tautolog.cli.errors import DONE, USAGE, Usage
-from tautolog.cli.remote import command_config_option
+from tautolog.cli.remote import BOOTSTRAP, command_config_option
 from tautolog.client import config_names
 from tautolog.client import configs as client_config
 from tautolog.client.errors import Failed
@@ -80,7 +80,7 @@ def work(
         sys.stdout.reconfigure(line_buffering=True)  # in a pipe, Python would hold back what handlers print
     logs.start_beside_application(log_level)
     worker = load(target)
-    _configure(worker, client_config.read(command_config))
+    _configure(worker, client_config.read(command_config), settings["bootstrap"])
     for name, value in settings.items():
         if value is not None:
             setattr(worker, name, value)
@@ -98,13 +98,15 @@ def work(
     context.exit(asyncio.run(run(worker, supervisor, [*TAUTOLOG, "work", target, *options])))
 
 
-def _configure(worker: Worker, from_file: dict[str, str]) -> None:
+def _configure(worker: Worker, from_file: dict[str, str], bootstrap: str | None = None) -> None:
     """Take the cluster and its security from a client's file, and the tuning that the worker's own settings leave open.
 
     The group, the start of a new group and the isolation decide which messages the handlers get, so only the program sets them.
     """
     from tautolog.worker import settings
 
+    if bootstrap is None and worker.bootstrap == BOOTSTRAP and "bootstrap.servers" not in from_file:
+        client_config.refuse_other_brokers(from_file)
     security, others = client_config.split(from_file)
     worker.bootstrap = others.pop("bootstrap.servers", worker.bootstrap)
     if security is not None:

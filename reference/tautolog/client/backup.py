@@ -17,7 +17,7 @@ from tautolog.client import backup_file, nulls, positions
 from tautolog.client.admin.topics import change_configs, create_topic, describe_topic
 from tautolog.client.backup_file import Content, Header
 from tautolog.client.cluster import Cluster
-from tautolog.client.errors import Failed, InvalidInput
+from tautolog.client.errors import ClientError, Failed, InvalidInput
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.positions import by_index
 from tautolog.client.reading.fetching import Fetcher
@@ -91,8 +91,8 @@ def _describe(
     return Header(topic, len(partitions), copies, configs), starts, ends
 
 
-def _damaged(reason: str) -> NoReturn:
-    raise Failed(f"the topic cannot be saved: {reason}")
+def _damaged(error: ClientError) -> NoReturn:
+    raise type(error)(f"the topic cannot be saved: {error.message}")
 
 
 def _deleted(_: str) -> NoReturn:

@@ -113,6 +113,9 @@ def tuning(
             arguments[key] = None if text == "none" else -1 if text == "all" else config_names.typed(name, text, kind)
         elif kind in {bool, int, float} or name in _OF_LIBRARY or (name in _ONLY_BY_HAND and name in by_hand):
             arguments[key] = config_names.typed(name, text, kind)
+    if "max.block.ms" not in by_hand and "max_block_ms" in arguments:
+        # An application may never wait, and send again later. A command has to wait for its first metadata.
+        arguments["max_block_ms"] = max(arguments["max_block_ms"], chosen.get("max_block_ms", 10_000))
     return arguments | _consistent({**defaults, **arguments})
 
 

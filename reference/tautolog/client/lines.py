@@ -32,8 +32,11 @@ _DOUBTFUL: Final = {
 Line = TypeVar("Line")
 
 
-def of_data(stream: IO[bytes], warn: Warn, *, raw: bool = False) -> Iterator[tuple[int, bytes]]:
-    """Yield each line with its number, and without its end. With `raw`, nothing is text, and only a line feed is left out."""
+def of_data(stream: IO[bytes], warn: Warn, *, raw: bool = False, separator: bytes = b"") -> Iterator[tuple[int, bytes]]:
+    """Yield each line with its number, and without its end. With `raw`, nothing is text, and only a line feed is left out.
+
+    The first line that ends in CR tells whether the input is text. A text may have the bytes of `separator`.
+    """
     buffered: Any = stream if hasattr(stream, "peek") else io.BufferedReader(stream)
     if raw:
         yield from _unchanged(buffered)
@@ -43,8 +46,21 @@ def of_data(stream: IO[bytes], warn: Warn, *, raw: bool = False) -> Iterator[tup
         if start.match(head):
             warn(f"the input looks like {kind}, and is taken as it is: convert it first if it is text")
     found = _refusing(byte_lines(buffered, keep_cr=True)) if _is_marked_text(head) else _unchanged(buffered)
+    began_as_text: bool | None = None
+    only_crlf, warned = True, False
     for number, line in found:
-        if not line.endswith(b"\r") or _CONTROL.search(line):
+        if not line.endswith(b"\r"):
+            only_crlf = False
+            yield number, line
+            continue
+        is_text = not _CONTROL.search(line.replace(separator, b""))
+        began_as_text = is_text if began_as_text is None else began_as_text
+        keeps_cr = not (began_as_text and (is_text or only_crlf))
+        if is_text != began_as_text and not warned:
+            warned = True
+            effect = f"line {number} {'keeps' if keeps_cr else 'loses'} the CR at its end"
+            warn(f"the input has both text and other bytes, and {effect}: with --raw, each line keeps it")
+        if keeps_cr:
             yield number, line
         elif number == 1 and b"\n" not in head and not buffered.peek(1):  # the whole input, with CR for each line end
             yield from enumerate(line[:-1].split(b"\r"), 1)

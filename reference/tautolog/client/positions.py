@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 TIME_DIGITS: Final = 12
 """A number with more digits is a time: 10^12 ms is in the year 2001, and offsets are smaller."""
+_FAR: Final = (10**9, 2 * 10**9, 2**31 - 1)
+"""Offsets that people write to reach the end. They only happen to be Unix seconds, too."""
 
 
 class Position(NamedTuple):
@@ -75,12 +77,12 @@ def parse_time(text: str, option: str, expected: str = "a time (ISO-8601 or ms)"
 
 
 def _milliseconds(digits: str, where: str) -> int:
-    if advice := _as_other_time(digits):
+    if advice := as_other_time(digits):
         raise InvalidInput(f"{where} is ambiguous: {advice}; for milliseconds since 1970, write @{digits}ms")
     return min(int(digits), 2**63 - 1)
 
 
-def _as_other_time(digits: str) -> str | None:
+def as_other_time(digits: str) -> str | None:
     """If the number looks like a date, or like seconds, microseconds or nanoseconds since 1970, say how to write this time."""
     layout = {8: "%Y%m%d", 10: "%Y%m%d%H", 12: "%Y%m%d%H%M", 14: "%Y%m%d%H%M%S"}.get(len(digits))
     moment = None
@@ -139,16 +141,24 @@ def resolve(
         wanted = {tp: end - position.value for tp, end in ends.items()}
     elif position.kind == "offset":
         wanted = dict.fromkeys(ends, position.value)
-        advice = _as_other_time(str(position.value))
-        if advice and not any(starts[tp] <= position.value <= end for tp, end in ends.items()):
-            side = "beyond the end" if position.value > max(ends.values()) else "outside"
-            raise InvalidInput(f"offset {position.value} is {side} of each partition, and looks like a time: {advice}")
+        if not any(starts[tp] <= position.value <= end for tp, end in ends.items()):
+            _refuse_time(position.value, beyond=all(position.value > end for end in ends.values()))
     else:
         from kafka import IsolationLevel
 
         found = _offsets(admin, dict.fromkeys(ends, position.value), IsolationLevel.READ_UNCOMMITTED)
         wanted = {tp: ends[tp] if offset < 0 else offset for tp, offset in found.items()}  # no record is that new
     return {tp: min(max(offset, starts[tp]), ends[tp]) for tp, offset in wanted.items()}
+
+
+def _refuse_time(offset: int, *, beyond: bool) -> None:
+    """Refuse an offset that no partition has, if it looks like a time. A short one before the start is just an old offset."""
+    advice = None if offset in _FAR else as_other_time(str(offset))
+    if beyond and (month := re.fullmatch(r"(20[23]\d)(0[1-9]|1[0-2])?", str(offset))):
+        advice = f"for the time, write {month[1]}-{month[2] or '01'}-01T00:00:00Z"
+    if advice:
+        side, other = ("beyond the end", "; for the end, write latest") if beyond else ("outside", "")
+        raise InvalidInput(f"offset {offset} is {side} of each partition, and looks like a time: {advice}{other}")
 
 
 def _offsets(admin: KafkaAdminClient, specs: dict[TopicPartition, Any], level: Any) -> dict[TopicPartition, int]:

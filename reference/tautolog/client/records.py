@@ -177,7 +177,12 @@ def from_json(line: str | bytes, where: str) -> Outgoing:
     document = dict(members)
     if len(document) < len(members):
         raise InvalidInput(f"{where} has a field twice: write one record in each line")
-    known = {"key", "value", "headers", "partition", "timestamp", "topic", "offset"}
+    for of_kcat, name in (("payload", "value"), ("ts", "timestamp")):
+        if of_kcat in document:
+            if name in document:
+                raise InvalidInput(f"{where} has both {of_kcat} and {name}: keep one of them")
+            document[name] = document.pop(of_kcat)
+    known = {"key", "value", "headers", "partition", "timestamp", "topic", "offset", "tstype", "broker"}
     for name in document:
         if name not in known:
             raise InvalidInput(f"{where}: the field {name!r} is unknown: use key, value, headers, partition, timestamp")
@@ -207,7 +212,7 @@ def _named(headers: Any, where: str) -> list[tuple[str, Any]]:
     elif not isinstance(headers, list):
         pairs = [None]
     elif isinstance(headers[0], list):
-        pairs = [_pair(one) for one in headers]
+        pairs = [_pair(one, where) for one in headers]
     else:  # ["a=1", "b=2"] is not one header with the name "a=1"
         names = [None if type(name) is not str or re.search("[=:]", name) else name for name in headers[::2]]
         pairs = [None] if len(headers) % 2 else list(zip(names, headers[1::2], strict=True))
@@ -216,7 +221,9 @@ def _named(headers: Any, where: str) -> list[tuple[str, Any]]:
     return [(str(name), value) for name, value in pairs]
 
 
-def _pair(header: Any) -> tuple[Any, Any] | None:
+def _pair(header: Any, where: str) -> tuple[Any, Any] | None:
+    if isinstance(header, _Object) and [name for name, _ in header] in (["key"], ["name"]):
+        raise InvalidInput(f'{where}: the header {header[0][1]!r} has no value: add "value": "" or "value": null')
     if not isinstance(header, list) or len(header) != 2:
         return None
     if not isinstance(header, _Object):

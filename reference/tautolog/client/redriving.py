@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 from tautolog.client import nulls
 from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import ABOUT, ID, OMITTED, ORIGINAL, DeadLetter
-from tautolog.client.errors import Failed
+from tautolog.client.errors import ClientError, Failed
 from tautolog.client.link import Link
 from tautolog.client.protocol import LATEST, Api
 from tautolog.client.reading import groups, partitions
@@ -167,7 +167,7 @@ class Sources:
 
     def _read_window(self, partition: TopicPartition, first: int) -> tuple[range, dict[int, Fetched]]:
         """Return some offsets from `first` on, and the records that exist at them."""
-        (topic, index), damage = partition, list[str]()
+        (topic, index), damage = partition, list[ClientError]()
         ends = {index: min(first + WINDOW, self._end(partition))}
         fetcher = Fetcher(self._link, topic, ends, committed=True, unreadable=damage.append, deleted=lambda _: None)
         found: dict[int, Fetched] = {}
@@ -178,7 +178,7 @@ class Sources:
                 break
             found[record.offset] = record
         if damage and not found:
-            raise Failed(damage[0])
+            raise Failed(damage[0].message)
         return range(first, max(found, default=fetcher.positions[index] - 1) + 1), found
 
     def _list_groups(self) -> dict[str, groups.Group]:

@@ -71,7 +71,9 @@ class Sender:
             future = nulls.send(self._producer, self._topic, record)
         except KafkaTimeoutError:
             self._raise_failure()
-            raise Failed(f"{self._cluster} accepts no records for topic {self._topic}: timed out") from None
+            raise Failed(
+                f"{self._cluster} accepts no records for topic {self._topic}: timed out after max.block.ms"
+            ) from None
         except ValueError as error:
             raise Failed(f"topic {self._topic} cannot be written to: {error}") from None
         self._sent += 1

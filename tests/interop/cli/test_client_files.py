@@ -7,6 +7,7 @@ import pytest
 from support.command import command
 from tautolog.cli.work import _configure
 from tautolog.client import configs
+from tautolog.client.errors import InvalidInput
 from tautolog.worker import Worker, settings
 from tautolog.worker.worker import options_of
 
@@ -95,3 +96,24 @@ def test_worker_takes_the_tuning_that_its_program_leaves_open(tmp_path, capsys):
     assert (worker.group, worker.bootstrap) == ("shop", "a:1")
     assert worker.kafka == {"max_poll_records": 7, "request_timeout_ms": 60000, "fetch_max_wait_ms": 1000}
     assert capsys.readouterr().err.endswith("does not use group.id, auto.offset.reset\n")
+
+
+def test_application_that_never_blocks_does_not_stop_produce(run, tmp_path):
+    assert run("max.block.ms=0", "produce", tmp_path.name, stdin=b"a").startswith("produced 1 record")
+    assert "max.block.ms" in run("", "produce", tmp_path.name + "-2", "-X", "max.block.ms=0", stdin=b"a", code=1)
+
+
+def test_timestamp_that_looks_like_seconds_is_kept_with_one_warning(run, tmp_path, monkeypatch):
+    warnings = []
+    monkeypatch.setattr("tautolog.cli.printing.problem", warnings.append)
+    run("", "produce", tmp_path.name, "--json", stdin=b'{"value": "v", "timestamp": 1767323045}\n' * 2)
+    assert ["2026-01-02T03:04:05Z" in text for text in warnings] == [True]
+    assert run("", "consume", tmp_path.name, "-f", "%T ") == "1767323045 " * 2
+
+
+def test_worker_does_not_take_the_default_cluster_for_one_under_another_name():
+    from_file = {"spring.kafka.bootstrap.servers": "a:1"}
+    with pytest.raises(InvalidInput, match="give --bootstrap"):
+        _configure(Worker("shop"), from_file)
+    _configure(Worker("shop", bootstrap="b:1"), from_file)
+    _configure(Worker("shop"), from_file, "b:1")

@@ -279,3 +279,48 @@ def test_brokers_under_another_name_do_not_mean_the_default_cluster(cluster_of, 
 def test_address_of_another_service_is_no_broker(cluster_of):
     text = "schema.registry.url=a:1\nproxy.url=socks5://a:1\nbootstrap.timeout.ms=1\nclient.id=a:1"
     assert cluster_of(text) == "127.0.0.1:9092"
+
+
+@pytest.mark.parametrize(
+    ("data", "expected"),
+    [
+        (b"a\r\n\xff\x01\r\nb\r\n", [b"a", b"\xff\x01", b"b"]),
+        (b"\xff\x01\r\na\r\n", [b"\xff\x01\r", b"a\r"]),
+        (b"a\r\nb\n\x01\r\n", [b"a", b"b", b"\x01\r"]),
+    ],
+)
+def test_text_and_bytes_with_cr_get_one_warning(data, expected):
+    warnings = []
+    assert [line for _, line in lines.of_data(io.BytesIO(data), warnings.append)] == expected
+    assert ["--raw" in text for text in warnings] == [True]
+
+
+def test_key_separator_does_not_make_a_text_binary():
+    assert read(b"k\x1fv\r\n", separator=b"\x1f") == [b"k\x1fv"]
+
+
+def test_line_of_kcat():
+    line = '{"topic":"t","partition":0,"offset":1,"tstype":"create","ts":5,"broker":1,"headers":["a","1"],"key":null,"payload":"v"}'
+    assert records.from_json(line, "line 1") == records.Outgoing(None, b"v", [("a", b"1")], 0, 5)
+
+
+@pytest.mark.parametrize(
+    ("rest", "cause"),
+    [('"payload": "w"', "both payload and value"), ('"headers": [{"key": "b"}]', "header 'b' has no value")],
+)
+def test_unclear_field_is_named(rest, cause):
+    with pytest.raises(InvalidInput, match=cause):
+        records.from_json(f'{{"value": "v", {rest}}}', "line 1")
+
+
+@pytest.mark.parametrize("text", ["2026", "202601"])
+def test_year_or_month_beyond_the_end_is_not_guessed(text):
+    position = positions.parse(text, "--to")
+    with pytest.raises(InvalidInput, match=r"write 2026-01-01T00:00:00Z; for the end, write latest"):
+        positions.resolve(None, position, {"a": 0}, {"a": 3})
+    assert positions.resolve(None, position, {"a": 10**6}, {"a": 10**7}) == {"a": 10**6}
+
+
+@pytest.mark.parametrize("offset", [2000, 9999, 200000, 999999, 10**9, 2 * 10**9, 2**31 - 1])
+def test_large_offset_means_the_end(offset):
+    assert positions.resolve(None, positions.parse(str(offset), "--to"), {"a": 0}, {"a": 3}) == {"a": 3}

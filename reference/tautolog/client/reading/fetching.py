@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from tautolog.client import batches
 from tautolog.client.cluster import TIMEOUT_SECONDS, is_temporary
-from tautolog.client.errors import Failed, Warn
+from tautolog.client.errors import ClientError, Failed, InvalidInput, Warn
 from tautolog.client.link import Link, Unanswered, Unsupported
 from tautolog.client.protocol import EARLIEST, FETCH_BY_NAME
 from tautolog.client.reading import partitions
@@ -47,16 +47,19 @@ class Gaps:
     def __init__(self, warn: Warn) -> None:
         self._warn = warn
         self._count = 0
+        self._kind: type[ClientError] = InvalidInput
 
-    def report(self, reason: str) -> None:
+    def report(self, error: ClientError) -> None:
         """Say that a batch is left out."""
         self._count += 1
-        self._warn(reason)
+        self._warn(error.message)
+        if isinstance(error, Failed):
+            self._kind = Failed
 
     def fail_if_any(self) -> None:
-        """Raise `Failed` if a batch was left out."""
+        """Raise `Failed` if a damaged batch was left out, and `InvalidInput` if only batches above the limit were."""
         if self._count:
-            raise Failed(f"the result is incomplete, because {self._count} of the batches cannot be read")
+            raise self._kind(f"the result is incomplete, because {self._count} of the batches cannot be read")
 
 
 class Fetcher:
@@ -75,7 +78,7 @@ class Fetcher:
         ends: dict[int, int] | None,
         *,
         committed: bool,
-        unreadable: Callable[[str], None],
+        unreadable: Callable[[ClientError], None],
         deleted: Callable[[str], None] | None = None,
     ) -> None:
         self.positions: dict[int, int] = {}
@@ -184,7 +187,9 @@ class Fetcher:
                         yield Fetched(self._topic, index, *record)
             except RecordsError as error:
                 offsets = f"the offsets {max(first, self.positions[index])} to {following - 1}"
-                self._unreadable(f"partition {index} of {self._topic} has a damaged batch at {offsets}: {error}")
+                large = error.code == ErrorCode.MESSAGE_TOO_LARGE
+                kind, what = (InvalidInput, "a batch above the limit") if large else (Failed, "a damaged batch")
+                self._unreadable(kind(f"partition {index} of {self._topic} has {what} at {offsets}: {error}"))
             self.positions[index] = int(min(following, end))
 
     def _start_again(self, index: int) -> None:
