@@ -14,6 +14,7 @@ from tautolog_checkers.history.events import Event, History, as_history
 from tautolog_checkers.history.formats import read_history
 from tautolog_checkers.history.operations import pair
 from tautolog_checkers.history.problems import HistoryError, short
+from tautolog_checkers.history.values import real
 from tautolog_checkers.kafka.checker import check_kafka
 from tautolog_checkers.kafka.rules import Rules
 from tautolog_checkers.linearizability.checker import check_linearizability
@@ -76,7 +77,7 @@ def check_history(
         return check_kafka(history, rules, ww_edges=ww_edges, budget=budget)
     try:
         chosen = load_model(model) if isinstance(model, str) else adapt(model() if isinstance(model, type) else model)
-        first = None if initial is None else chosen.state(parse_json(initial))
+        first = None if initial is None else chosen.state(parse_json(initial, parse_float=real))
     except ModelError as error:
         raise CheckError(str(error)) from error
     except ShapeError as error:

@@ -123,3 +123,8 @@ def test_cr_in_a_string_of_edn(saved, raw, escaped, end, outcome):
     events = [("invoke", "put", raw), ("ok", "put", raw), ("invoke", "get", ""), ("ok", "get", escaped)]
     lines = [f'{{:process 0, :type :{kind}, :f :{f}, :key "a", :value "a{text}b"}} ; "' for kind, f, text in events]
     assert str(check_history(saved(end.join(lines) + end)).outcome) == outcome
+
+
+def test_first_state_is_read_like_the_history(saved):
+    number = "12345678901234567890.12"
+    assert check_history(saved(operation(1, "read", "null", number)), model="register", initial=number).holds
