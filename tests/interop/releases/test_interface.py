@@ -6,6 +6,8 @@ from tools.releases import STORED, breaks, commands, outputs, python, stored
 RELEASES = sorted(folder.name for folder in STORED.iterdir() if folder.is_dir())
 MOVED = ("gone: column topic describe orders: 7 ", "gone: column topic describe orders: 8 ")
 """The second release put a new column before these two. The page about upgrades says that its layout stays."""
+BY_CHANCE = "recorded.jsonl: .anomalies.*"
+"""Whether one second of recording shows an anomaly depends on timing. The key `anomalies` itself is compared."""
 
 
 def broken(today, *kinds):
@@ -13,7 +15,9 @@ def broken(today, *kinds):
     found = {release: breaks(stored(release, *kinds), today) for release in RELEASES}
     assert stored(RELEASES[0], *kinds), "nothing is compared"
     found["94a5fb4"] = [line for line in found["94a5fb4"] if not line.startswith(MOVED)]
-    return "\n".join(f"{release}: {line}" for release, lines in found.items() for line in lines)
+    return "\n".join(
+        f"{release}: {line}" for release, lines in found.items() for line in lines if BY_CHANCE not in line
+    )
 
 
 def test_commands_and_options():
