@@ -14,6 +14,7 @@ from support.permissions import GuardedBroker
 from tautolog.experiments.systems.kafka import ApacheKafka
 
 
+@pytest.mark.slow
 def test_permissions_equal_those_of_kafka():
     broker = GuardedBroker(**permissions.SETTINGS)
     for name, notes in permissions.run(permissions.UserTalk(partial(permissions.InProcess, broker))):

@@ -65,6 +65,7 @@ def test_benchmark_measures_its_slow_rows(module, arguments, lines, tmp_path, mo
     assert_table(module, arguments, lines, tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("module", GATES)
 def test_gate_reaches_its_verdict(module):
     arguments, words = GATES[module]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 
+import pytest
 from confluent_kafka import AcknowledgeType, Producer, ShareConsumer
 from confluent_kafka.admin import (
     AdminClient,
@@ -45,6 +46,7 @@ def accept(bootstrap, released, count):
     return accepted
 
 
+@pytest.mark.slow
 def test_accepted_records_are_not_delivered_again_after_a_crash(serve):
     broker = serve()
     admin = AdminClient({"bootstrap.servers": broker.bootstrap, "log_level": 0})

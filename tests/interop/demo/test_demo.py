@@ -57,6 +57,7 @@ def test_demo_holds(finished_demo):
     assert re.search(r"lost +0\b", result.stdout)
 
 
+@pytest.mark.slow
 def test_demo_writes_a_history_with_its_faults(finished_demo):
     folder, _ = finished_demo
     events = [json.loads(line) for line in (folder / "out" / "history.jsonl").read_text(encoding="utf-8").splitlines()]

@@ -160,6 +160,7 @@ def test_no_record_is_lost_in_many_faults(brokers):
     assert_holds(measured)
 
 
+@pytest.mark.slow
 def test_cluster_command_shows_killed_brokers_as_down(brokers):
     brokers.start()
     command = [sys.executable, "-m", "tautolog", "cluster", "--bootstrap", brokers.bootstrap]

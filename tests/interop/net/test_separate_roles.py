@@ -85,6 +85,7 @@ def test_brokers_outside_the_quorum_serve_clients(tmp_path):
         wait_for(lambda: "another process runs as broker 3" in duplicate.log_text())
 
 
+@pytest.mark.slow
 def test_node_says_that_it_waits_for_the_other_controllers(tmp_path):
     own, other = free_ports(2)
     node = write(

@@ -20,6 +20,7 @@ def env(broker):
     return Environment(broker.bootstrap)
 
 
+@pytest.mark.slow
 def test_worker_leaves_and_rejoins_the_group_if_the_broker_does_not_answer(serve, monkeypatch, caplog):
     """The broker is paused. As with a network partition, its connections stay open without data."""
     monkeypatch.setattr(membership, "SILENCE_SECONDS", 2.0)

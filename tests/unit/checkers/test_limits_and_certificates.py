@@ -64,7 +64,9 @@ def test_existing_signal_handler_is_not_replaced(monkeypatch):
         signal.signal(signal.SIGALRM, before)
 
 
-def test_file_above_the_memory_limit_is_not_read(tmp_path):
+def test_file_above_the_memory_limit_is_not_read(tmp_path, monkeypatch):
+    # On a busy machine the timer would notice the limit first.
+    monkeypatch.setattr("tautolog_checkers.linearizability.limits.TICK", 600)
     file = tmp_path / "h.jsonl"
     file.write_text("".join(json.dumps(event) + "\n" for event in operations(("write", 1, 1), ("read", None, 1))))
     assert check_file(file, Options(limit_mb=4000)).verdict.holds

@@ -225,6 +225,7 @@ for (const key of ["+", "-", "ArrowLeft", "ArrowRight", "0", "w"]) dispatchEvent
 </script>"""
 
 
+@pytest.mark.slow
 def test_browser_shows_the_page_at_the_witness_without_errors(tmp_path):
     text = page()
     shown = in_browser(tmp_path, text)

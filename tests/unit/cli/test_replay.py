@@ -36,6 +36,7 @@ def run(tmp_path):
     return command
 
 
+@pytest.mark.slow
 def test_plan_gives_the_same_run_again(violated, run):
     again = run(violated.text())
     assert again.return_value == 1, again.output
@@ -43,6 +44,7 @@ def test_plan_gives_the_same_run_again(violated, run):
     assert again.output.endswith("this is the same run as before\n")
 
 
+@pytest.mark.slow
 def test_page_shows_the_same_run(violated, run, tmp_path):
     page = tmp_path / "run.html"
     again = run(violated.text(), "--html", str(page))
@@ -52,6 +54,7 @@ def test_page_shows_the_same_run(violated, run, tmp_path):
     assert "this operation shows the violation" in words
 
 
+@pytest.mark.slow
 def test_replay_says_what_differs(violated, run):
     plan = {**violated.as_json(), "settings": {"fsync": "always", "constant": [], "tautolog": "0.0.1"}, "digest": "00"}
     answer = json.loads(run(plan, "--with", FIX, "--json").output)
@@ -82,6 +85,7 @@ def test_replay_names_the_edited_entry(edit, difference, violated, run):
     assert run(plan).output.endswith(f"this is another run than before: {difference}\n")
 
 
+@pytest.mark.slow
 def test_replay_names_the_code_only_if_the_checksums_show_no_edit(violated, run):
     plan = attrs.evolve(violated, digest="00").as_json()
     assert run(plan).output.endswith(": the plan was not edited, so the code of Tautolog has changed\n")
@@ -136,6 +140,7 @@ def test_cut_file_is_refused(violated, run):
     assert "not valid JSON" in refused.message
 
 
+@pytest.mark.slow
 def test_name_of_a_protection_runs_its_known_bug():
     name = "ISR_MAXIMALITY"
     shown = CliRunner().invoke(replay, [name], standalone_mode=False)

@@ -156,6 +156,7 @@ def test_profile_has_the_clients_that_a_bug_needs(fix, profile, monkeypatch):
     assert [run.keywords["profile"].name for run in runs] == [profile]
 
 
+@pytest.mark.slow
 def test_plan_of_a_failure_becomes_smaller(monkeypatch):
     monkeypatch.setattr(executor, "SHRINK_SECONDS", math.inf)
     found = run_seed(0, attrs.evolve(PROFILES["control-unsynced"], seconds=3))

@@ -4,6 +4,7 @@ The model has all records and the last one of each key. The clean part of a log 
 keep their offsets and their content, and removed records do not come back.
 """
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -146,6 +147,7 @@ TestCompactionAgainstADict = CompactionAgainstADict.TestCase
 TestCompactionAgainstADict.settings = settings(max_examples=100, stateful_step_count=25, report_multiple_bugs=False)
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(st.lists(KEYS, min_size=12, max_size=40), st.integers(0, 40), st.integers(0, 2**16), st.integers(1, 2))
 def test_power_cut_during_a_round(keys, calls, seed, rounds):

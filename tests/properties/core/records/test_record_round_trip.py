@@ -1,5 +1,6 @@
 """A batch gives its records back, here and with kafka-python, and both libraries write the same bytes."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from kafka.record.default_records import DefaultRecordBatch, DefaultRecordBatchBuilder
@@ -32,6 +33,7 @@ def test_records_survive_a_round_trip(entries, base_offset, transactional):
     assert bytes(builder.build())[8:] == bytes(data)[8:]
 
 
+@pytest.mark.slow
 @given(st.lists(ENTRIES, max_size=4))
 def test_consecutive_batches(groups):
     data, offset = bytearray(), 0

@@ -180,6 +180,7 @@ def test_seconds_before_and_after_the_key_set_is_read_again(settings):
         patch.setattr(
             tokens, "threading", SimpleNamespace(Event=Event, Thread=thread, TIMEOUT_MAX=threading.TIMEOUT_MAX)
         )
+        patch.setattr(tokens, "time", SimpleNamespace(sleep=Event().wait))
         tokens.Tokens(BrokerConfig(FILES.issuer.settings() | settings).security_of("ANY"), print).start()
     return waits
 

@@ -261,6 +261,7 @@ def test_snapshot_keeps_leader_epochs(world):
     assert epochs(world.controller.topics["orders"]) == [4]
 
 
+@pytest.mark.slow
 def test_old_snapshots_are_deleted(world):
     controller = world.controller
     for number in range(1000):
@@ -273,6 +274,7 @@ def test_old_snapshots_are_deleted(world):
     assert world.controller.state.configs[Resource.CLIENT_METRICS, "m"]["metrics"].startswith("999,")
 
 
+@pytest.mark.slow
 def test_changes_continue_if_the_disk_refuses_a_snapshot(world):
     world.disk.fail("replace", f"{METADATA_FOLDER}/*.checkpoint", full=True)
     names = [f"{number}-".ljust(200, "x") for number in range(200)]
