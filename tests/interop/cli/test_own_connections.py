@@ -63,6 +63,7 @@ def test_proxy_is_used(broker, scheme):
     assert (result.exit_code, heard) == (0, 2 * [expected for expected, _ in talk]), result.output
 
 
+@pytest.mark.slow
 def test_read_continues_after_a_restart_of_the_broker(serve):
     broker = serve()
     with RawClient(broker.address) as client:

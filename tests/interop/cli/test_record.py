@@ -34,6 +34,7 @@ def before_the_last_read(monkeypatch, action):
     monkeypatch.setattr(load, "read_everything", changed)
 
 
+@pytest.mark.slow
 def test_healthy_cluster_holds_and_keeps_no_topic(broker, tmp_path):
     (config := tmp_path / "client.properties").write_text("group.id=billing\nclient.id=billing\n")
     code, result = record(tmp_path, "--bootstrap", broker.bootstrap, "--command-config", config, *SMALL)

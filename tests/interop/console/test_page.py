@@ -26,6 +26,7 @@ def tab(shared_tab):
     assert shared_tab.errors == []
 
 
+@pytest.mark.slow
 def test_each_view_shows_hostile_data_as_text(tab, url):
     for view, text in (
         ("cluster", "onerror"),

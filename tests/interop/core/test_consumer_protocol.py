@@ -115,6 +115,7 @@ def join_cluster(kafka_cluster):
     yield from joining(kafka_cluster.bootstrap)
 
 
+@pytest.mark.slow
 def test_only_moved_partitions_stop(bootstrap, join):
     topic = topic_with_records(bootstrap, "cp-moves")
     first = join(topic)
@@ -149,6 +150,7 @@ def test_regular_expression(bootstrap, join):
     assert member.consumer.assignment()[0].topic == topic
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("strategy", ["range", "cooperative-sticky"])
 def test_group_changes_its_protocol_while_it_runs(bootstrap, join, strategy):
     topic = topic_with_records(bootstrap, f"cp-change-{strategy}")
@@ -183,6 +185,7 @@ while True:
 """
 
 
+@pytest.mark.slow
 def test_partitions_of_a_killed_member_move(bootstrap, join):
     topic = topic_with_records(bootstrap, "cp-killed")
     with subprocess.Popen([sys.executable, "-c", KILLED, bootstrap, topic], stdout=subprocess.PIPE) as other:
@@ -194,6 +197,7 @@ def test_partitions_of_a_killed_member_move(bootstrap, join):
     assert member.owned() == [0, 1, 2, 3]
 
 
+@pytest.mark.slow
 @pytest.mark.kafka(partitions=4, config=FAST)
 def test_members_continue_when_their_coordinator_is_killed(kafka_cluster, join_cluster):
     topic = kafka_cluster.topic("cp-coordinator")

@@ -52,6 +52,7 @@ def lagging(serve):
     return broker
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", REQUESTS)
 def test_keda_gets_the_lag(lagging, version):
     answers = {}

@@ -43,6 +43,7 @@ def outputs(cluster, topic):
     return found
 
 
+@pytest.mark.slow
 def test_librdkafka_processes_each_input_once_while_leaders_are_killed(cluster):
     source, target = cluster.topic("source"), cluster.topic("target")
     write_inputs(cluster, source)

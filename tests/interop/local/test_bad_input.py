@@ -120,6 +120,7 @@ def test_changed_number_of_brokers_is_refused(tmp_path):
     assert "start it with --brokers 2" in cluster(tmp_path)
 
 
+@pytest.mark.slow
 def test_cluster_that_already_runs_is_refused(tmp_path):
     config = tmp_path / "data" / "1" / "node.toml"
     with Served(tmp_path, brokers=2):

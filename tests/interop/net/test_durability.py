@@ -67,6 +67,7 @@ def committed(client, group, topic):
     return answer.topics[0].partitions[0].committed_offset
 
 
+@pytest.mark.slow
 def test_acknowledged_records_survive_kill_9(tmp_path):
     with Served(tmp_path) as broker:
         with RawClient(broker.address) as client:
@@ -152,6 +153,7 @@ def test_damaged_log_end_is_truncated_and_reported(killed, tmp_path, damage):
         assert "Traceback" not in broker.log_text()
 
 
+@pytest.mark.slow
 def test_full_disk_refuses_records_until_space_is_free(tmp_path):
     """A file size limit of the process simulates a full disk: writes past the limit are partial, then they fail."""
     with Served(tmp_path) as broker, RawClient(broker.address) as client:
@@ -189,6 +191,7 @@ def after_power_cut(tmp_path):
     return Served(tmp_path / "two")
 
 
+@pytest.mark.slow
 def test_acknowledged_records_survive_a_power_cut(tmp_path):
     with powered(tmp_path) as broker:
         with RawClient(broker.address) as client:
@@ -212,6 +215,7 @@ def test_acknowledged_records_survive_a_power_cut(tmp_path):
         )
 
 
+@pytest.mark.slow
 def test_pipelined_produces_of_several_clients_survive_a_power_cut(tmp_path):
     acknowledged = {}
 
@@ -314,6 +318,7 @@ def fill(path):
             ballast.write(bytes(4096))
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux" or shutil.which("mount") is None, reason="needs a tmpfs of its own")
 def test_full_file_system(tmp_path):
     """Fills a small tmpfs, frees space and continues. The test needs the permission to mount."""
@@ -359,6 +364,7 @@ def test_full_file_system(tmp_path):
         subprocess.run(["umount", str(disk)], check=False)
 
 
+@pytest.mark.slow
 def test_several_new_topics_survive_a_power_cut(tmp_path):
     with powered(tmp_path) as broker:
         with RawClient(broker.address) as client:

@@ -27,6 +27,7 @@ def write(folder, **settings):
     return Configured(folder)
 
 
+@pytest.mark.slow
 def test_brokers_outside_the_quorum_serve_clients(tmp_path):
     controller, *ports = free_ports(7)
     common = {

@@ -102,6 +102,7 @@ def test_own_marker(shop): pass
     result.stdout.fnmatch_lines(["test: * kill: broker ?", "*kafka_cluster_module serves other tests too*"])
 
 
+@pytest.mark.slow
 def test_broker_and_fixtures_do_not_import_kafka_python(run, pytester):
     pytester.makepyfile(kafka="raise SystemError('kafka-python was imported')")
     result = run("""
@@ -182,6 +183,7 @@ def test_address(kafka):
     assert first.read_text() != second.read_text()
 
 
+@pytest.mark.slow
 def test_no_process_is_left_after_pytest_was_killed(pytester):
     path = pytester.makepyfile("""
 import signal
@@ -211,6 +213,7 @@ def test_waits(kafka_cluster):
     wait_for(lambda: not processes())
 
 
+@pytest.mark.slow
 def test_projects_that_do_not_use_it_load_only_the_plugin(run):
     result = run("""
 import sys

@@ -66,6 +66,7 @@ def replicated(primary, replica):
     return state.get("master_link_status") == "up" and state["slave_repl_offset"] >= sent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", CLUSTERS)
 def test_store_waits_while_its_slot_is_divided_and_follows_it(kind, tmp_path):
     async def scenario(setup):
@@ -153,6 +154,7 @@ def test_worker_has_each_effect_once_after_a_failover(broker, tmp_path, product,
         assert sold(successor[0], key) == list(range(40))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["redis-sentinel", pytest.param("valkey-sentinel", marks=pytest.mark.nightly)])
 def test_store_leaves_a_primary_that_sentinel_has_replaced(kind, tmp_path):
     async def scenario(setup):
@@ -323,6 +325,7 @@ async def use(url):
         await sell(store, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings(
     "ignore:.*_SelectorTransport.__del__"
 )  # redis-py does not wait until a refused TLS login is closed

@@ -81,6 +81,7 @@ def test_killed_worker_is_restarted_and_sigterm_ends_all(supervised, tmp_path):
     assert b"ended with exit code -9 and is started again" in shop.process.stderr.read()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="it looks for child processes in /proc")
 def test_workers_end_if_their_supervisor_is_killed(supervised):
     shop = supervised()

@@ -150,6 +150,7 @@ def test_thread_that_outlives_a_rebalance_cannot_write(broker, tmp_path):
     assert "revoked" in errors[0]
 
 
+@pytest.mark.slow
 def test_worker_is_healthy_while_a_handler_holds_the_database(broker, tmp_path, caplog):
     caplog.set_level(logging.INFO, "tautolog.worker")
     env, begun, release = Environment(broker.bootstrap), [], asyncio.Event()

@@ -79,6 +79,7 @@ def test_error_in_the_module_names_its_place(refused, source, sentence):
     assert sentence in refused("app:worker", source=source)
 
 
+@pytest.mark.slow
 def test_blocked_thread_does_not_prevent_the_end(broker, tmp_path):
     """The handler is a plain function that never returns."""
     (tmp_path / "app.py").write_text(f"""

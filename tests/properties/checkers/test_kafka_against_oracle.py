@@ -75,6 +75,7 @@ def test_anomaly_counts_equal_the_oracle_on_many_histories(part):
         assert worker_disagreement(seed) == {}, seed
 
 
+@pytest.mark.slow
 def test_random_histories_contain_every_class():
     seen = Counter()
     for seed in range(800):

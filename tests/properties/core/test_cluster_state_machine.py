@@ -71,6 +71,7 @@ class ThreeBrokers(RuleBasedStateMachine):
             self.world.settled()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("examples", [15, pytest.param(200, marks=pytest.mark.nightly)])
 def test_three_brokers_lose_no_acknowledged_record(examples):
     options = settings(

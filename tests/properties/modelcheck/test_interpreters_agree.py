@@ -73,6 +73,7 @@ def value_of(tree, state):
     )()
 
 
+@pytest.mark.slow
 @given(trees())
 @settings(max_examples=400)
 def test_propositions_keep_their_value_when_simplified_and_compiled(tree):
@@ -83,6 +84,7 @@ def test_propositions_keep_their_value_when_simplified_and_compiled(tree):
         assert holds_in(state) is value_of(tree, state)
 
 
+@pytest.mark.slow
 @given(trees(), st.dictionaries(st.integers(0, 3), trees(), min_size=1))
 @settings(max_examples=200)
 def test_compiled_steps_change_the_right_bits(guard, changes):
@@ -97,6 +99,7 @@ def test_compiled_steps_change_the_right_bits(guard, changes):
         assert take(state) == (expected if value_of(guard, state) else None)
 
 
+@pytest.mark.slow
 @given(formulas(), states())
 @settings(max_examples=200)
 def test_compiled_formulas_have_the_right_value(formula, state):
@@ -127,6 +130,7 @@ def test_compiled_actions_have_the_right_successors(act, state):
     assert {after for _, after in Compiled(ground).successors(number)} == expected
 
 
+@pytest.mark.slow
 @given(formulas(), states())
 @settings(max_examples=60)
 def test_z3_and_the_evaluator_agree_about_formulas(formula, state):
@@ -135,6 +139,7 @@ def test_z3_and_the_evaluator_agree_about_formulas(formula, state):
     assert satisfiable(translation, [*facts, translation.formula(formula)]) is holds(formula, state)
 
 
+@pytest.mark.slow
 @given(actions(), states())
 @settings(max_examples=40)
 def test_z3_and_the_evaluator_agree_about_actions(act, state):

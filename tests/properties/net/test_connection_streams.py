@@ -7,6 +7,7 @@ answer is wrong if the code uses a buffer for too long.
 import asyncio
 import itertools
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -179,6 +180,7 @@ def encode(number, request):
     return b"".join(encode_request(key, 9, number, client, body))
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(requests, steps)
 def test_every_request_is_answered_once_and_in_order(wanted, plan):

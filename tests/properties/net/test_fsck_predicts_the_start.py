@@ -98,6 +98,7 @@ DAMAGE = st.tuples(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=settings().max_examples // 4)
 @given(st.lists(DAMAGE, min_size=1, max_size=4))
 @example([("*.log", 0, "flip", 0)])  # a base offset that does not fit into an index

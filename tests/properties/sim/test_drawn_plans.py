@@ -11,12 +11,14 @@ from tautolog.sim.faults import Fault
 from tautolog.testing import assert_plan_holds, plans
 
 
+@pytest.mark.slow
 @settings(max_examples=settings().max_examples // 20, phases=[Phase.generate, Phase.shrink])
 @given(plan=plans("cluster"))
 def test_three_brokers_keep_their_guarantees(plan):
     assert_plan_holds(plan)
 
 
+@pytest.mark.slow
 def test_failing_plan_is_saved_and_fails_again(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 

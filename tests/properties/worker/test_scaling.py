@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
@@ -48,6 +49,7 @@ def busiest(demands, workers):
 loads = st.lists(st.floats(0, 85), min_size=1, max_size=12)
 
 
+@pytest.mark.slow
 @given(loads, st.integers(0, 20_000), st.integers(1, 12))
 def test_workers_catch_up_in_time_and_their_number_becomes_stable(arrival_rates, lag, most):
     policy = Policy(1, most)

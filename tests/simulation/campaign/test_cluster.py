@@ -28,6 +28,7 @@ def test_rare_run_raises_no_false_alarm(profile, seed):
     assert failures(attrs.evolve(PROFILES[profile], slowdown=1), [seed]) == []  # these seeds were found at this pace
 
 
+@pytest.mark.slow
 def test_static_member_that_misses_a_rebalance_raises_no_false_alarm():
     assert failures(PROFILES["small-cluster"], [1234]) == []
 

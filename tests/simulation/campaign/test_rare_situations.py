@@ -9,6 +9,7 @@ from tautolog.campaign.run import run_seed
 from tautolog.core.situations import Situation
 
 
+@pytest.mark.slow
 def test_run_reports_the_situations_that_its_faults_cause():
     # a leader gets records that no follower has, and ends; when it comes back, there is another leader
     plan = attrs.evolve(known_bug("KIP_101_TRUNCATE_BY_EPOCH"), without=())

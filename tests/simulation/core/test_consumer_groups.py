@@ -15,6 +15,7 @@ FULL = PROFILES["consumer-groups"]
 SHORT = attrs.evolve(FULL, seconds=5, faults=(), durable_faults=())
 
 
+@pytest.mark.slow
 def test_rebalances_hold():
     result = run_seed(1, SHORT)
     assert result.outcome is Outcome.HOLDS, result.verdict.reason

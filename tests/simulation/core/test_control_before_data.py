@@ -86,6 +86,7 @@ def test_large_forwarded_requests_leave_the_heartbeats_alone():
         assert outcomes[1].message.topics[0].error_code
 
 
+@pytest.mark.slow
 def test_voter_without_a_majority_warns_but_not_at_each_election():
     with World(Seeded(1)) as world:
         alone, *_ = Cluster(world, ["a", "b", "c"]).brokers

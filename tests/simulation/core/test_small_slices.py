@@ -14,6 +14,7 @@ def small_slices(monkeypatch):
     monkeypatch.setattr(partition, "FETCHED_AT_ONCE", 1)
 
 
+@pytest.mark.slow
 def test_some_seeds_hold():
     assert failures(PROFILES["small-cluster"], range(3)) == []
 

@@ -20,6 +20,7 @@ def test_run_with_faults_holds():
     assert failures(FULL, [1]) == []
 
 
+@pytest.mark.slow
 def test_second_owner_of_an_active_task_is_found():
     results = (run_seed(seed, SHORT, without=[Protection.KIP_848_WITHHOLD_UNRELEASED]) for seed in range(20))
     assert any("has two owners" in result.verdict.reason for result in results)

@@ -101,6 +101,7 @@ def test_power_cut_after_the_decision_leaves_one_outcome(after_ms):
     assert read(lab, "reader") == [[b"a"], [b"b"]]
 
 
+@pytest.mark.slow
 def test_one_seed_holds_and_tests_something():
     result = run_seed(5, attrs.evolve(TRANSACTIONS, seconds=5), traced=True)
     events = [json.loads(line) for line in result.history.splitlines()]

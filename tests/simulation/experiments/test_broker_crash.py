@@ -12,6 +12,7 @@ def lost(seed, **changes):
     return measure(seed, SAFE | {"failure": "leader last"} | names)["lost"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure", ["leader", "leader last"])
 def test_safe_settings_lose_nothing(failure):
     row = measure(1, SAFE | {"failure": failure})
@@ -41,6 +42,7 @@ def test_partition_waits_for_its_last_leader_without_unclean_elections():
     assert row["unavailable_s"] > 30
 
 
+@pytest.mark.slow
 def test_same_seed_gives_the_same_row():
     settings = SAFE | {"failure": "leader", "acks": "1"}
     assert measure(7, settings) == measure(7, settings)

@@ -34,6 +34,7 @@ def test_reading_from_another_replica_or_a_watchdog_helps():
     assert 60 <= run("leader", remedy="watchdog")["taken_over_after_s"] <= 65
 
 
+@pytest.mark.slow
 def test_moving_the_leader_helps():
     assert 60 <= run("leader", remedy="move leader")["unprocessed_s"] <= 65
 

@@ -61,6 +61,7 @@ def test_digest_depends_on_the_disk(monkeypatch):
     assert other.digest != plain.digest
 
 
+@pytest.mark.slow
 def test_histories_contain_only_virtual_time():
     lines = [json.loads(line) for line in run_seed(24, PROFILES["calm"]).history.splitlines()]
     assert [line["index"] for line in lines] == list(range(len(lines)))

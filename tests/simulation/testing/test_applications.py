@@ -73,6 +73,7 @@ def test_history_shows_whether_records_survive_the_leader(failure, acks, found):
     assert bool(text) == bool(found)
 
 
+@pytest.mark.slow
 def test_history_holds_with_aborted_records_and_right_after_a_power_cut(failure):
     async def test(world):
         cluster = await world.kafka(brokers=3, topics={"orders": 1})
@@ -127,6 +128,7 @@ def test_wrong_arguments_are_refused(failure):
     assert not failure(test)
 
 
+@pytest.mark.slow
 def test_healed_waits_for_a_long_time_of_faults(failure):
     async def test(world):
         world.host("service").run(lambda: asyncio.sleep(1))
@@ -150,6 +152,7 @@ def test_exit_or_cancellation_of_the_test_is_a_normal_failure(failure, error):
     assert "test-0.html" in found
 
 
+@pytest.mark.slow
 def test_faststream_application_runs(failure):
     async def test(world):
         cluster = await world.kafka(topics={"orders": 1, "bills": 1})

@@ -428,6 +428,7 @@ def test_closed_output_pipe_of_convert_gives_exit_code_2(call, closed):
     assert (ended.returncode, ended.stderr) == (2, "")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="no /dev/full on this system")
 def test_full_disk_error_names_the_file(call):
     good, full = call.folder / "good.jsonl", call.folder / "full.edn"

@@ -157,6 +157,7 @@ def test_fast_algorithm_that_ignores_operations_is_found(name, check, unseen, mo
     assert disagrees(name, holds)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["cas-register", "queue"])
 def test_correct_search_agrees(name):
     model = load_model(name)

@@ -6,6 +6,7 @@ import sys
 import pytest
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [[], ["topic"]])
 def test_command_group_without_arguments_prints_its_help(arguments):
     command = [sys.executable, "-m", "tautolog", *arguments]

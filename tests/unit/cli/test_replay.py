@@ -93,6 +93,7 @@ def test_replay_names_the_code_only_if_the_checksums_show_no_edit(violated, run)
     assert run(plan).output.endswith(": the plan was edited, or the code of Tautolog has changed\n")
 
 
+@pytest.mark.slow
 def test_plan_of_a_replay_has_new_checksums(violated):
     assert run_plan(attrs.evolve(violated, seed=6)).plan.edited() == []
 

@@ -138,6 +138,7 @@ def test_a_broker_that_is_fenced_during_the_preparation_leads_no_new_partition(w
     assert not any(gone.node_id in state.isr for state in active.broker.image.topics["wide"].partitions)
 
 
+@pytest.mark.slow
 def test_the_next_controller_creates_a_topic_if_this_one_resigns_during_the_preparation(world):
     active, results = drafting(world)
     active.step(lambda _: active.broker.quorum.end_epoch())

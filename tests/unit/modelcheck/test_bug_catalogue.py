@@ -15,6 +15,7 @@ from tautolog_spec.models import MODULES, load
 CASES = [pytest.param(one, id=str(one.fix), marks=pytest.mark.nightly if one.nightly else ()) for one in BUGS]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", CASES)
 def test_each_bug_has_a_shortest_trace_of_the_stated_length(bug):
     broken = load(bug.model).without(bug.fix)

@@ -42,6 +42,7 @@ def test_proved_guarantees_hold_in_the_explored_instance(design):
     assert explore(design.model(), BOUNDS).verdict == "holds"
 
 
+@pytest.mark.slow
 def test_a_design_that_declares_too_much_is_refused():
     sink = DESIGNS[-2]
     wrong = attrs.evolve(sink, breaks={})

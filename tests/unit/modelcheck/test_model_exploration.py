@@ -26,6 +26,7 @@ def test_the_published_count():
     assert (found.verdict, found.distinct, found.depth) == ("holds", 39_619, 22)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "configuration"), CONFIGURATIONS, ids=lambda one: getattr(one, "bounds", one))
 def test_every_configuration_has_the_stated_counts(name, configuration):
     model = load(name)

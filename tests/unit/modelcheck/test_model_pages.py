@@ -49,6 +49,7 @@ def test_the_table_of_requests_names_existing_actions():
         assert set(requests) <= {act.name for act in load(name).actions}
 
 
+@pytest.mark.slow
 def test_every_page_belongs_to_a_model():
     assert {path.name for path in (FOLDER / "models").iterdir()} == {Path(name).name for name in render()} - {
         "mutations.md"

@@ -61,6 +61,7 @@ def test_the_counterexample_is_small():
     assert any(line.startswith("after:  holder: +node") for line in lines)
 
 
+@pytest.mark.slow
 def test_the_counterexample_does_not_depend_on_earlier_queries():
     broken = load("share").without("SHARE_ACKNOWLEDGED_BY_HOLDER")
     failing = Obligation("consecution", "reject", "late_acknowledgement_is_refused")

@@ -17,6 +17,7 @@ def test_results_and_outputs_come_in_the_order_of_the_jobs():
     assert len({result[1] for result, _ in found}) == 5
 
 
+@pytest.mark.slow
 def test_job_that_never_ends_is_stopped_and_shows_its_line(monkeypatch):
     monkeypatch.setattr(forks, "LONGEST_SECONDS", 1)
 

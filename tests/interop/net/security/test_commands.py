@@ -91,6 +91,7 @@ def cluster(tmp_path, more):
     return Served(tmp_path, Issuer(tmp_path).settings() | settings | more, brokers=3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "nodes",
     [

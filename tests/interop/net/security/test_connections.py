@@ -181,6 +181,7 @@ def test_peer_can_send_little_before_its_login(secured):
         [client.ask(18, 0, ApiVersionsRequest()) for _ in range(5)]
 
 
+@pytest.mark.slow
 def test_first_user_ends_anonymous_connections_and_survives_a_crash(serve):
     listeners = "SASL_PLAINTEXT://127.0.0.1:0,PLAINTEXT://127.0.0.1:0"
     broker = serve({"listeners": listeners, "sasl.enabled.mechanisms": "SCRAM-SHA-256"})

@@ -3,6 +3,7 @@
 The tests use small batches, many segments and several power cuts in a row, because a cut may also hit the changes of a recovery.
 """
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -39,6 +40,7 @@ def ends(tried, step, number, end, synced):
     return end, end
 
 
+@pytest.mark.slow
 @settings(max_examples=400)
 @given(STEPS, st.sampled_from([120, 250, 100_000]))
 def test_log_has_all_synced_records_and_no_others(steps, segment_bytes):

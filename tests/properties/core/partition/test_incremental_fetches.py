@@ -1,5 +1,6 @@
 """A client with incremental fetches always has the same data as one with full fetches."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -102,6 +103,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(partitions=st.lists(PARTITION, min_size=1, unique=True), steps=STEPS)
 def test_incremental_fetches_give_the_same_data_as_full_fetches(partitions, steps):
     client = Client(partitions)

@@ -14,6 +14,7 @@ from tautolog.core.protections import Protection
 LEARN = (1, "learn"), (2, "learn"), (3, "learn")
 
 
+@pytest.mark.slow
 def test_another_leader_is_elected():
     assert explore(PartitionSearch((1, "append"), *LEARN)) == (6496, 16524)
 
@@ -34,6 +35,7 @@ def test_the_first_leader_returns():
     assert explore(search, longest=8) == (4480, 11179)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "protection", [Protection.KIP_101_TRUNCATE_BY_EPOCH, Protection.KAFKA_13141_DIVERGING_FETCH], ids=str
 )

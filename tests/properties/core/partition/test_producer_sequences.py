@@ -1,5 +1,6 @@
 """Compares the handling of idempotent producers with a simple model that stores all batches."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -49,6 +50,7 @@ SENDS = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(start=st.sampled_from([0, 1, TOP - 4, TOP]), sends=SENDS)
 def test_answers_to_batches_equal_the_model(start, sends):
     broker = SmallBroker()

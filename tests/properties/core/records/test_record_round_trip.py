@@ -17,6 +17,7 @@ HEADERS = st.lists(st.tuples(st.text(max_size=5), st.none() | st.binary(max_size
 ENTRIES = st.lists(st.builds(Record, st.just(0), TIMES, FIELD, FIELD, HEADERS), min_size=1, max_size=8)
 
 
+@pytest.mark.slow
 @given(ENTRIES, st.integers(0, 2**40), st.booleans())
 def test_records_survive_a_round_trip(entries, base_offset, transactional):
     producer = {"producer_id": 5, "producer_epoch": 1, "base_sequence": 2**31 - 3} if transactional else {}

@@ -37,6 +37,7 @@ def test_followers_of_an_idle_partition_stay_in_sync():
     assert world.processes[leader].broker.image.partition("orders", 0).partition_epoch == 0
 
 
+@pytest.mark.slow
 def test_busy_partition_does_not_delay_the_high_watermark_of_others():
     world = ClusterWorld(1).start()
     world.create("busy")

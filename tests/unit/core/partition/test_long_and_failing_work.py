@@ -29,6 +29,7 @@ def test_max_timestamp_is_corrected(wrong, count, pack):
     assert broker.replicas.get("orders", 0).log.batch_at(0).max_timestamp == NOW + count - 1
 
 
+@pytest.mark.slow
 def test_long_request_is_not_overtaken_and_has_a_limit():
     broker = SmallBroker()
     broker.controller.add("names", **COMPACTED)
@@ -53,6 +54,7 @@ def records_left(broker):
     return [len(list(partition.log.records(0))) for partition in broker.replicas.of_topic("names")]
 
 
+@pytest.mark.slow
 def test_compaction_has_one_budget_for_all_partitions(monkeypatch):
     broker, steps, keeps = dirty(4, 5000), Counter(), compaction.Cleaner._keeps
 
@@ -152,6 +154,7 @@ def begin_wide_request(acks, **configs):
     return broker
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("acks", [1, -1])
 @pytest.mark.parametrize("configs", [{}, {"flush_messages": 1}])
 def test_wide_request_is_appended_in_slices_and_not_overtaken(acks, configs):
@@ -163,6 +166,7 @@ def test_wide_request_is_appended_in_slices_and_not_overtaken(acks, configs):
     assert answers["produce"][0].base_offset == 1
 
 
+@pytest.mark.slow
 def test_wide_request_is_not_acknowledged_after_its_leader_has_changed():
     broker = begin_wide_request(-1, flush_messages=1)
     broker.replicas.get("wide", 0).leader_epoch += 2
