@@ -73,6 +73,7 @@ def test_dark_mode_follows_the_system_and_the_button(tab, url):
 @pytest.mark.nightly
 def test_another_host_name_gets_no_data(tab, url):
     tab.visit(url.replace("127.0.0.1", "evil.test"), "Open the console at localhost")
+    assert "orders" not in tab.run("document.body.innerText")
     tab.visit("about:blank", "")
     tab.errors.clear()
 
@@ -95,9 +96,11 @@ def test_token_opens_the_page_with_the_workers(tab, serve, tmp_path, monkeypatch
     ) as member:
         member.subscribe(["t"])
         tab.visit(f"{console_url(broker)}#workers", "needs its token")
+        assert "host-7" not in tab.run("document.body.innerText")
         tab.errors.clear()
         tab.press(*token, "Enter")
         tab.shows("1,234")
+        assert "host-7" in tab.run("document.body.innerText")
     tab.visit("about:blank", "")
 
 

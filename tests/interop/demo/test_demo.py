@@ -23,7 +23,7 @@ def demo(*arguments, folder):
     return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=600, check=False)
 
 
-def running_brokers(folder):
+def running_processes(folder):
     found = []
     for process in Path("/proc").glob("[0-9]*/cmdline"):
         try:
@@ -76,7 +76,7 @@ def test_demo_writes_a_page_without_external_links(finished_demo):
 
 def test_demo_ends_all_its_processes(finished_demo):
     folder, _ = finished_demo
-    assert running_brokers(folder) == []
+    assert running_processes(folder) == []
 
 
 @pytest.mark.slow
@@ -85,9 +85,11 @@ def test_no_process_outlives_a_killed_demo(tmp_path):
     with subprocess.Popen([*TAUTOLOG, "demo", "--brokers", "1", "--out", tmp_path / "out"]) as process:
         try:
             wait_for(lambda: history.exists() and b'"assigned"' in history.read_bytes())
+            # Else the search below would find nothing because it is blind, not because all have ended.
+            assert any(b"\0work\0" in command for command in running_processes(tmp_path))
         finally:
             process.kill()
-    wait_for(lambda: running_brokers(tmp_path) == [])
+    wait_for(lambda: running_processes(tmp_path) == [])
 
 
 @pytest.mark.slow
@@ -98,7 +100,7 @@ def test_each_injected_defect_is_found(name, tmp_path):
     result = demo("--out", str(tmp_path / "out"), "--break", name, folder=with_modules_of_a_user(tmp_path))
     assert result.returncode == 1, result.stdout + result.stderr
     assert "verdict: violated" in result.stdout
-    assert running_brokers(tmp_path) == []
+    assert running_processes(tmp_path) == []
 
 
 @pytest.mark.parametrize("name", BREAKS)
@@ -107,7 +109,8 @@ def test_each_defect_takes_the_arguments_of_the_methods_that_it_replaces(name, m
     monkeypatch.setattr(defects, "_replace", lambda kind, **methods: replaced.append((kind, methods)))
     defects.DEFECTS[name]()
     ((kind, methods),) = replaced
-    for method, defective in methods.items():
+    assert methods
+    for method, defective in methods.items():  # `bind` raises TypeError if the parameters do not fit
         inspect.signature(defective).bind(*inspect.signature(getattr(kind, method)).parameters)
 
 
@@ -130,7 +133,7 @@ def test_defect_option_needs_a_single_broker(tmp_path):
 def test_demo_with_a_single_broker_holds(tmp_path):
     result = demo("--brokers", "1", "--out", str(tmp_path / "out"), folder=tmp_path)
     assert result.returncode == 0, result.stdout + result.stderr
-    assert running_brokers(tmp_path) == []
+    assert running_processes(tmp_path) == []
 
 
 def test_unknown_defect_is_refused(tmp_path):

@@ -56,6 +56,7 @@ def test_a_process_that_ignores_the_signal_is_killed(tmp_path):
 def test_the_server_of_a_script_ends_with_it(tmp_path):
     server = script(tmp_path, """sh -c 'trap "" TERM; echo $$; exec sleep 200' & wait""")
     child = int(server.output.readline())
+    assert runs(child)
     server.end()
     wait_for(lambda: not runs(child))
 
