@@ -19,7 +19,7 @@ run: $(READY)
 	@$(BIN)/tautolog demo
 
 # Three processes suit two cores, because tests with real brokers wait much of the time.
-PYTEST := $(BIN)/python -m pytest -n 3 --dist worksteal -rfER
+PYTEST := $(BIN)/python -m pytest -n 3 --dist worksteal -rfER --rerun-show-tracebacks
 
 test: $(READY)
 	@$(PYTEST) -m "not slow and not nightly"

@@ -12,7 +12,7 @@ import socket
 import ssl
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from tautolog import values
@@ -114,8 +114,13 @@ class Cluster:
                 yield client
                 client.flush(timeout=TIMEOUT_SECONDS)
         finally:
-            with suppress(KafkaTimeoutError):  # the command has failed, and its open sends are given up
+            try:
                 client.close(timeout=1)
+            except KafkaTimeoutError:
+                # The command has failed, and its open sends are given up. `close` begins with `flush`, and after its timeout the
+                # producer would stay open and could still write them.
+                client.flush = lambda *_, **__: None
+                client.close(timeout=0)
 
     @contextmanager
     def consumer(self, **config: Any) -> Iterator[KafkaConsumer]:

@@ -6,6 +6,7 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 from contextlib import ExitStack
 
 import pytest
@@ -183,6 +184,16 @@ class TestProduce:
         monkeypatch.setattr("tautolog.client.sending.FLUSH_SECONDS", 1)
         result = shell.runner.invoke(tautolog, "produce p-wait --acks 1 -X request.timeout.ms=500", input="x\n")
         assert result.stderr.count("still waiting") == 1
+
+    def test_failed_command_stops_sending(self, kafka, monkeypatch):
+        """Else a long-running process, such as the console, could write a record after it has reported the failure."""
+        shell = Shell(kafka.bootstrap)
+        shell.ok("topic", "create", "p-given-up")
+        kafka.fill_disk()
+        monkeypatch.setattr("tautolog.client.sending.FLUSH_SECONDS", 1)
+        before = set(threading.enumerate())
+        shell.fails("produce", "p-given-up", "--acks", "1", stdin="x\n")
+        assert wait_for(lambda: not any("network-thread" in one.name for one in set(threading.enumerate()) - before))
 
 
 class TestConsume:
