@@ -12,7 +12,7 @@ import socket
 import ssl
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from tautolog import values
@@ -120,7 +120,8 @@ class Cluster:
                 # The command has failed, and its open sends are given up. `close` begins with `flush`, and after its timeout the
                 # producer would stay open and could still write them.
                 client.flush = lambda *_, **__: None
-                client.close(timeout=0)
+                with suppress(KafkaTimeoutError):  # it must not hide the error of the command
+                    client.close(timeout=0)
 
     @contextmanager
     def consumer(self, **config: Any) -> Iterator[KafkaConsumer]:
