@@ -20,7 +20,7 @@ run at the same time, and end in any order.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from fnmatch import fnmatchcase
 from hashlib import sha256
@@ -33,6 +33,7 @@ from tautolog.net.unsynced import SYNC_THREADS, Unsynced, parent
 from tautolog.sim.names import Names
 
 Operation: TypeAlias = Literal["append", "read", "truncate", "replace", "remove", "rename", "sync"]
+Event: TypeAlias = Literal["create", "truncate", "replace", "remove", "rename", "sync-begin", "sync-end"]
 
 SECTOR: Final = 512
 
@@ -108,7 +109,7 @@ class _Fault:
 class Sync:
     """Makes all earlier writes durable. Later writes wait for the next sync."""
 
-    __slots__ = ("_disk", "files", "renamed", "rounds")
+    __slots__ = ("_disk", "files", "folder", "renamed", "rounds")
 
     def __init__(self, disk: SimDisk, files: dict[_File, int], renamed: list[_Renamed], targets: int) -> None:
         self._disk = disk
@@ -116,6 +117,7 @@ class Sync:
         """How many times the sync waits for the disk, because it has only some threads for all its files and folders."""
         self.files = files  # and how many of each file's changes are covered, since the file was made
         self.renamed = renamed
+        self.folder = ""
 
     def run(self) -> None:
         """Sync, at once. Raises `SyncFailed`."""
@@ -132,6 +134,8 @@ class SimDisk:
         self.capacity = capacity
         self.number = 1
         """The first disk of the machine is 1. `wipe` replaces it by the next one."""
+        self.observers: list[Callable[[Event, str], None]] = []
+        """They get each event with its path, in the middle of a step. So they may only schedule a fault, not inject it."""
         self._chance: RandomNumbers = _LoseEverything() if chance is None else chance
         self._names: Names[_File] = Names()
         self._durable_names: dict[str, _File] = {}
@@ -156,6 +160,7 @@ class SimDisk:
         if file is None:
             file = self._names.add(path, _File())
             self._rename((path,), [(None, path, file)])
+            self._tell("create", path)
         elif file.replaced:
             raise InvariantBroken(f"{path} was written by `replace`: nothing may be appended")
         position = len(file.content)
@@ -191,6 +196,7 @@ class SimDisk:
             self._used -= len(file.content) - length
             del file.content[length:]
             self._change(path, file, length, None)
+            self._tell("truncate", path)
 
     def replace(self, path: str, data: Buffer) -> None:
         """Replace the content of a file. After a power cut the file has its whole old or its whole new content."""
@@ -202,6 +208,7 @@ class SimDisk:
         file = self._names.add(path, _File(bytes(data), replaced=True))
         self._unsynced.add_file(path)
         self._rename((path,), [(None, path, file)])
+        self._tell("replace", path)
 
     def remove(self, path: str) -> None:
         """Delete a file, if it exists."""
@@ -211,6 +218,7 @@ class SimDisk:
             self._used -= len(file.content)
             self._unsynced.discard_file(path)
             self._rename((path,), [(path, None, file)])
+            self._tell("remove", path)
 
     def rename(self, path: str, target: str) -> None:
         """Move a file or a whole folder. A file replaces the file at `target`; a folder needs a `target` that does not exist."""
@@ -239,6 +247,7 @@ class SimDisk:
                 self._unsynced.add_file(new)
             moves.append((name, new, file))
         self._rename((path, target), moves)
+        self._tell("rename", target)
 
     def list(self, folder: str) -> list[str]:
         """Return the sorted names in `folder` (`""` is the root). Names of folders end with `/`."""
@@ -280,6 +289,8 @@ class SimDisk:
         renamed = {one.number: one for name in folders for one in self._pending_in.get(name, ())}
         changes = {file: file.flushed + len(file.pending) for file in files}
         self._running.append(Sync(self, changes, [renamed[at] for at in sorted(renamed)], len(paths) + len(folders)))
+        self._running[-1].folder = folder
+        self._tell("sync-begin", folder)
         return self._running[-1]
 
     def end_sync(self, sync: Sync | None = None) -> bool:
@@ -301,6 +312,7 @@ class SimDisk:
                 for _, name, file in renamed.moves:
                     if name is None:  # gone for good
                         self._pending_files.pop(file, None)
+        self._tell("sync-end", sync.folder)
 
     def close(self) -> None:
         """End the use of the disk by one process. The next process does not know which writes were not synced."""
@@ -383,6 +395,24 @@ class SimDisk:
     def durable_files(self, folder: str) -> dict[str, bytes]:
         """The paths and the bytes in a top-level folder that every power cut leaves."""
         return {path: bytes(file.durable) for path, file in self._durable_names.items() if _within(folder, path)}
+
+    def copy(self, folder: str = "", *, durable: bool = False) -> SimDisk:
+        """Return an independent disk without faults, with all files or with those of one top-level folder.
+
+        It has what the next process would find: after a crash, or if `durable`, after a power cut that loses all unsynced changes.
+        """
+        other = SimDisk()
+        other.number = self.number
+        for path, file in (self._durable_names if durable else self._names).items():
+            if _within(folder, path):
+                twin = _File(bytes(file.durable if durable else file.content), replaced=file.replaced)
+                other._durable_names[path] = other._names.add(path, twin)
+                other._used += len(twin.content)
+        return other
+
+    def _tell(self, event: Event, path: str) -> None:
+        for observer in self.observers:
+            observer(event, path)
 
     def digest(self) -> str:
         """Return a SHA-256 hash of all names and of the bytes that a reader sees."""

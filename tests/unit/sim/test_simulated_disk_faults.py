@@ -373,3 +373,39 @@ def test_wiped_disk_is_empty():
     disk.wipe()
     assert (disk.list(""), disk.used_bytes, disk.dirty) == ([], 0, False)
     disk.append("a", b"1234567890")
+
+
+def test_copy_is_independent_and_has_all_or_the_durable_changes():
+    disk = SimDisk()
+    disk.append("a/x", b"1")
+    disk.replace("b/x", b"old")
+    disk.sync_all()
+    disk.append("a/x", b"2")
+    disk.append("a/y", b"2")
+    disk.replace("b/x", b"new")
+    before = disk.digest()
+    now, durable = disk.copy(), disk.copy(durable=True)
+    assert (now.digest(), disk.copy("b").list("")) == (before, ["b/"])
+    assert (content(durable, "a/x"), content(durable, "b/x"), durable.list("a")) == (b"1", b"old", ["x"])
+    now.append("a/x", b"3")
+    durable.remove("b/x")
+    assert disk.digest() == before
+    disk.power_cut()
+    assert (content(disk, "a/x"), content(disk, "b/x"), content(now, "a/x")) == (b"1", b"old", b"123")
+
+
+def test_observers_get_the_events():
+    disk, events = SimDisk(), []
+    disk.observers.append(lambda *event: events.append(event))
+    disk.append("a/x", b"12")
+    disk.append("a/x", b"3")
+    disk.truncate("a/x", 1)
+    disk.begin_sync("a").run()
+    disk.end_sync()
+    disk.rename("a/x", "a/y")
+    disk.remove("a/y")
+    disk.replace("z", b"")
+    assert events == [
+        ("create", "a/x"), ("truncate", "a/x"), ("sync-begin", "a"), ("sync-end", "a"),
+        ("rename", "a/y"), ("remove", "a/y"), ("replace", "z"),
+    ]  # fmt: skip
