@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tautolog_checkers.verdict import Verdict
+from tautolog_checkers.verdict import Anomaly, Verdict
 
 GUARANTEES: dict[str, str] = {
     "nonlinearizable": "the operations can be put in one order that explains all results and respects real time",
@@ -69,6 +69,11 @@ DAMAGE = {
 """What can happen to a record, in the words of a user -> the classes that show it."""
 
 
+def guarantee_of(anomaly: Anomaly) -> str:
+    """The guarantee that the history names for an anomaly, or else that of its class."""
+    return anomaly.guarantee or GUARANTEES[anomaly.name]
+
+
 def broken_guarantee(verdict: Verdict) -> str | None:
     """The guarantee that a violated history breaks first, without a full stop; None if the history is not violated."""
-    return None if verdict.cause is None else GUARANTEES[verdict.cause.name]
+    return None if verdict.cause is None else guarantee_of(verdict.cause)

@@ -42,6 +42,7 @@ class Anomaly:
         operations: the operations that show it, by the index of their invocations.
         text: one sentence.
         offsets, records: the offsets and the values in the partition `key` that the sentence is about, the main one first.
+        guarantee: the broken guarantee, if the history names one. It is more exact than the guarantee of the class.
 
     """
 
@@ -51,6 +52,7 @@ class Anomaly:
     text: str
     offsets: tuple[int, ...] = attrs.field(default=(), eq=False)
     records: tuple[Any, ...] = attrs.field(default=(), eq=False)
+    guarantee: str = attrs.field(default="", eq=False)
 
 
 class Anomalies:
@@ -73,6 +75,7 @@ class Anomalies:
         times: int = 1,
         offsets: Iterable[int | None] = (),
         records: Iterable[Any] = (),
+        guarantee: str = "",
     ) -> None:
         """Count an anomaly.
 
@@ -85,6 +88,7 @@ class Anomalies:
             times: how many anomalies the text describes.
             offsets: the offsets that the text is about.
             records: the values that the text is about, if the check does not know their offsets.
+            guarantee: the broken guarantee, if the history names one.
 
         """
         self.counts[name] = self.counts.get(name, 0) + times
@@ -94,7 +98,7 @@ class Anomalies:
         if len(examples) < EXAMPLES:
             known = tuple(offset for offset in offsets if offset is not None)
             unique = tuple(dict.fromkeys(operations))
-            examples.append(Anomaly(name, key, unique, text.format(*values), known, tuple(records)))
+            examples.append(Anomaly(name, key, unique, text.format(*values), known, tuple(records), guarantee))
 
 
 @attrs.frozen

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tautolog_checkers.guarantees import DAMAGE, GUARANTEES
+from tautolog_checkers.guarantees import DAMAGE, GUARANTEES, guarantee_of
 from tautolog_checkers.history.events import INFO, OK, History
 from tautolog_checkers.history.operations import Operation
 from tautolog_checkers.report.lanes import system_lane
@@ -66,7 +66,7 @@ def _explanation(verdict: Verdict) -> str:
         whole = verdict.holds and verdict.model == "kafka" and not damaged
         more = ": the checks found no record that is lost, duplicated or out of order" if whole else ""
         return f'<p class="what">{plain(abridged(verdict.reason))}{more}</p>'
-    guarantee = f'<p class="guarantee">Broken guarantee: {plain(GUARANTEES[cause.name])}.</p>'
+    guarantee = f'<p class="guarantee">Broken guarantee: {plain(guarantee_of(cause))}.</p>'
     return f'<p class="what"><b>{plain(cause.name)}</b> {plain(abridged(cause.text))}</p>{guarantee}'
 
 
@@ -180,7 +180,7 @@ def _classes(verdict: Verdict) -> str:
         examples = verdict.examples.get(name, [])
         items = "".join(_item(finding, number) for number, finding in enumerate(examples[:SHOWN]))
         more = f"<p class=more>{count - SHOWN} more</p>" if count > SHOWN else ""
-        guarantee = f"<p class=guarantee>{plain(GUARANTEES[name])}</p>"
+        guarantee = f"<p class=guarantee>{plain(guarantee_of(examples[0]) if examples else GUARANTEES[name])}</p>"
         parts.append(
             f'<section class="{forbidden}" data-class="{plain(name)}">'
             f"<h3>{plain(name)} <b>{count}</b> <i>{forbidden}</i></h3>{guarantee}<ol>{items}</ol>{more}</section>"

@@ -30,6 +30,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.replay import Replay
 from tautolog.core.topic_partition import TopicIdPartition
 from tautolog.sim.disk import SimDisk
+from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.steps import BrokenInvariant
 
 
@@ -122,7 +123,7 @@ class Invariants:
                     other = owners.setdefault(name, member_id)
                     if other != member_id:
                         text = f"group {group.group_id}: {name} has two owners, {other} and {member_id}"
-                        raise BrokenInvariant(broker.node_id, text)
+                        raise BrokenInvariant(broker.node_id, text, Guarantee.ONE_OWNER)
 
     def _check_partitions(self, checked: Checked) -> None:
         """Check the leaders and the committed records of the partitions that have changed since the last check."""
@@ -150,7 +151,7 @@ class Invariants:
         other = self._leaders.setdefault(term, node_id)
         if other != node_id:
             text = f"{name} has two leaders in epoch {term[2]}: brokers {other} and {node_id}"
-            raise BrokenInvariant(node_id, text)
+            raise BrokenInvariant(node_id, text, Guarantee.ONE_LEADER if term[0] else Guarantee.ONE_CONTROLLER)
 
     def _committed_metadata_is_equal(self, checked: Checked) -> None:
         """Logs that have a record with the same offset and epoch have the same records before it."""
@@ -163,7 +164,7 @@ class Invariants:
             if start < offset <= end and log.epoch_at(offset - 1) != epoch:
                 node_id = checked.broker.node_id
                 text = f"the metadata before offset {offset}: controller {node_id} has another committed record than the others"
-                raise BrokenInvariant(node_id, text)
+                raise BrokenInvariant(node_id, text, Guarantee.METADATA_SURVIVES)
         checked.metadata_end = end
 
     def _committed_records_are_equal(self, node_id: int, partition: Partition, start: int) -> None:
@@ -176,7 +177,11 @@ class Invariants:
             committed.end_offset = max(committed.end_offset, batch.next_offset)
             if committed.batches.setdefault(batch.base_offset, found) != found and not partition.log.config.compacts:
                 where = f"{partition.topic}-{partition.index}, offset {batch.base_offset}"
-                raise BrokenInvariant(node_id, f"{where}: broker {node_id} has another committed batch than the others")
+                raise BrokenInvariant(
+                    node_id,
+                    f"{where}: broker {node_id} has another committed batch than the others",
+                    Guarantee.REPLICAS_AGREE,
+                )
 
     def _replicas_have_committed_records(self, running: dict[int, Broker]) -> None:
         controllers = [broker for broker in running.values() if broker.quorum.leader is not None]
@@ -192,7 +197,9 @@ class Invariants:
             state = topic.partitions[index]
             if len(state.isr) > 1 and not all_fenced.isdisjoint(state.isr):
                 fenced = next(node_id for node_id in state.isr if node_id in all_fenced)
-                raise BrokenInvariant(fenced, f"{topic.name}-{index}: broker {fenced} is fenced and in sync")
+                raise BrokenInvariant(
+                    fenced, f"{topic.name}-{index}: broker {fenced} is fenced and in sync", Guarantee.FENCED_BROKER
+                )
             for node_id in (*state.isr, *state.elr):
                 held = running[node_id].replicas.get(topic.name, index) if node_id in running else None
                 if held is not None and held.log.end_offset < committed.end_offset:
@@ -200,7 +207,7 @@ class Invariants:
                         f"{topic.name}-{index}: the records below offset {committed.end_offset} are committed, but "
                         f"replica {node_id} ends at {held.log.end_offset} (in-sync: {state.isr}, eligible: {state.elr})"
                     )
-                    raise BrokenInvariant(node_id, text)
+                    raise BrokenInvariant(node_id, text, Guarantee.RECORDS_SURVIVE)
 
     def _groups_have_their_offsets(self, checked: Checked) -> None:
         groups = checked.broker.groups
@@ -226,4 +233,6 @@ class Invariants:
                 known = None if group is None else group.offsets.get(key.topic, {}).get(key.partition)
                 if logged != (None if known is None else known.offset):
                     text = f"group {key.group_id} has committed offset {logged} of {key.topic}-{key.partition}"
-                    raise BrokenInvariant(checked.broker.node_id, f"{text}, but its coordinator has {known}")
+                    raise BrokenInvariant(
+                        checked.broker.node_id, f"{text}, but its coordinator has {known}", Guarantee.COMMITTED_OFFSETS
+                    )

@@ -40,10 +40,11 @@ from tautolog.sim.choices import Choices, Seeded
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.faults import Fault
+from tautolog.sim.guarantees import OF_MODELS
 from tautolog.sim.plan import Plan, PlanError
 from tautolog.sim.process import NodeFailed, State
 from tautolog.sim.scheduler import MILLISECOND
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.steps import BrokenInvariant, guarantee_of
 from tautolog.sim.world import World
 from tautolog_checkers import Outcome, Verdict, check_history
 from tautolog_checkers.history.jsonl import read_lines
@@ -197,7 +198,9 @@ class Run:
         except NodeFailed as failure:
             if failure.process not in self.brokers:
                 raise
-            self.recorder.note(failure.process, "failed", f"{type(failure.__cause__).__name__}: {failure.__cause__}")
+            error = failure.__cause__
+            named = {} if (guarantee := guarantee_of(error)) is None else {"guarantee": str(guarantee)}
+            self.recorder.note(failure.process, "failed", f"{type(error).__name__}: {error}", **named)
         self.recorder.close()
         return self._check()
 
@@ -273,7 +276,8 @@ class Run:
         found = Validator(load(model), recording.bounds).run(recording)
         if found.verdict == "violated":
             node = next(event.node for event in recording.events if event.line == found.line)
-            raise NodeFailed(node, BrokenInvariant(self.brokers.index(node) + 1, f"model {model}: {found.reason}"))
+            text = f"model {model}: {found.reason}"
+            raise NodeFailed(node, BrokenInvariant(self.brokers.index(node) + 1, text, OF_MODELS[model]))
 
     def _quiet_phase(self) -> None:
         self.nemesis.heal()

@@ -31,6 +31,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.records.batch import batches
 from tautolog.core.records.errors import RecordsError
 from tautolog.sim.disk import SimDisk
+from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.steps import BrokenInvariant
 
 
@@ -69,7 +70,7 @@ def only_owners_commit(broker: Broker) -> None:
             if owned not in current.assigned and owned not in current.revoking:
                 name = partition_name(broker, partition)
                 text = f"group {group_id} accepts a commit of {member_id} for {name}, which this member does not have"
-                raise BrokenInvariant(broker.node_id, text)
+                raise BrokenInvariant(broker.node_id, text, Guarantee.FENCED_MEMBER)
         return error
 
     vars(offsets).update(check_commit=checked)
@@ -87,7 +88,7 @@ def only_current_members_commit(broker: Broker) -> None:
             return error
         if generation != group.generation or member_id not in group.members:
             text = f"group {group_id} accepts a commit of {member_id}, which is not in generation {group.generation}"
-            raise BrokenInvariant(broker.node_id, text)
+            raise BrokenInvariant(broker.node_id, text, Guarantee.FENCED_MEMBER)
         return error
 
     vars(offsets).update(check_commit=checked)
@@ -110,7 +111,7 @@ def confirmed_offsets_are_replicated(broker: Broker) -> None:
             confirmed = any(not part.error_code for topic in answer.topics for part in topic.partitions)
             if confirmed and partition.high_watermark < end_offset:
                 text = f"a commit is confirmed, but {partition.topic}-{partition.index} is not replicated up to {end_offset}"
-                raise BrokenInvariant(broker.node_id, text)
+                raise BrokenInvariant(broker.node_id, text, Guarantee.CONFIRMED_IS_COMMITTED)
         reply(token, answer, after)
 
     vars(journal).update(reply=noted)
@@ -127,7 +128,7 @@ def committed_metadata_is_synced(broker: Broker, disks: Mapping[int, SimDisk]) -
             synced = [node for node, disk in disks.items() if node in quorum.voters and _synced(disk, high_watermark)]
             if len(synced) < quorum.voters.majority:
                 text = f"the metadata below offset {high_watermark} is committed, but only the voters {synced} have synced it"
-                raise BrokenInvariant(broker.node_id, text)
+                raise BrokenInvariant(broker.node_id, text, Guarantee.METADATA_SURVIVES)
         advance(high_watermark)
 
     vars(quorum).update(advance_high_watermark=checked)

@@ -52,9 +52,9 @@ class Recorder:
         self._write(process, "invoke", f, value if f != "poll" else [["poll"]], extra)
         self._write(process, kind, f, value, extra)
 
-    def note(self, lane: str, f: str, value: Any = None) -> None:
+    def note(self, lane: str, f: str, value: Any = None, **extra: Any) -> None:
         """Record an event of the system."""
-        self._write(lane, "info", f, value, {})
+        self._write(lane, "info", f, value, extra)
 
     def crashed(self, owner: str) -> None:
         """End the open operations of a client that crashed as unknown."""

@@ -18,6 +18,7 @@ from tautolog.core.share.batches import Batch, RecordState, Stored
 from tautolog.core.share.in_flight import Acknowledged, Answer, Changes, InFlight, Request
 from tautolog.core.share.leader import SharePartition
 from tautolog.core.share.records import Key
+from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.steps import BrokenInvariant
 from tautolog_modelcheck.conform.trace_file import parse_trace
 from tautolog_modelcheck.conform.validate import Validator
@@ -250,7 +251,8 @@ def _rejected(terms: list[Term], offset: int) -> BrokenInvariant | None:
         return None
     node_id = int(lines[found.line - 1]["node"].removeprefix("broker-"))
     before = ", ".join(line["action"] for line in lines[1 : found.line - 1])
-    return BrokenInvariant(node_id, f"{terms[0].name}, offset {offset}, after [{before}]: model share: {found.reason}")
+    text = f"{terms[0].name}, offset {offset}, after [{before}]: model share: {found.reason}"
+    return BrokenInvariant(node_id, text, Guarantee.SHARED_RECORDS)
 
 
 @lru_cache

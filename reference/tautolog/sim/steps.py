@@ -5,18 +5,30 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from tautolog.core.errors import InvariantBroken
+from tautolog.core.errors import CommittedMetadataLost, InvariantBroken
+from tautolog.sim.guarantees import Guarantee
 
 STEPS: Final = ("start", "receive", "wake", "durable", "answered", "disconnected", "leave", "stop")
 """The methods of a node that are its steps (`tautolog.net.node.ServedNode`)."""
 
 
 class BrokenInvariant(InvariantBroken):
-    """An invariant does not hold. `node_id` is the broker that shows it. A broker never contains this exception."""
+    """An invariant does not hold. `node_id` is the broker that shows it. A broker never contains this exception.
 
-    def __init__(self, node_id: int, text: str) -> None:
+    `text` says what is wrong, and `guarantee` what a user loses by it.
+    """
+
+    def __init__(self, node_id: int, text: str, guarantee: Guarantee) -> None:
         super().__init__(text)
         self.node_id = node_id
+        self.guarantee = guarantee
+
+
+def guarantee_of(error: BaseException | None) -> Guarantee | None:
+    """The guarantee that is broken if a broker stops with this error. None for an ordinary exception."""
+    if isinstance(error, CommittedMetadataLost):
+        return Guarantee.METADATA_SURVIVES
+    return error.guarantee if isinstance(error, BrokenInvariant) else None
 
 
 def after_each_step(broker: Any, observe: Callable[[Any], None]) -> None:

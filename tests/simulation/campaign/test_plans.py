@@ -14,9 +14,20 @@ from tautolog.campaign.plans import KNOWN_BUGS, known_bug, run_plan
 from tautolog.core.protections import Protection
 from tautolog.sim.plan import read
 from tautolog_checkers import Outcome
+from tautolog_checkers.guarantees import GUARANTEES, broken_guarantee
 
 PLANNED = sorted(Protection)
 MENDED = sorted((Path(__file__).parent / "mended").glob("*.json"))
+NAMED = {
+    "KIP_101_TRUNCATE_BY_EPOCH": "replicas of a partition must not differ",
+    "KIP_106_CLEAN_ELECTION": "committed records must survive",
+    "KIP_848_WITHHOLD_UNRELEASED": "a partition has one owner",
+    "QUORUM_UP_TO_DATE_VOTE": "committed metadata must survive",
+    "QUORUM_VOTE_PERSISTED": "one active controller",
+    "SHARE_ACKNOWLEDGED_BY_HOLDER": "one member at a time",
+    "STATIC_MEMBER_FENCE": "replaced must not commit",
+}
+"""Words of the guarantee that some plans break: one plan for each source of guarantees."""
 
 
 def test_each_protection_has_a_plan():
@@ -28,8 +39,10 @@ def test_plan_fails_only_without_its_protection(name):
     plan = known_bug(name)
     assert plan.without == (name,)
     result = run_plan(plan)
-    assert result.digest == plan.digest, "the run has changed; run `python -m tools.renew_plans`"
     assert result.outcome is Outcome.VIOLATED
+    assert broken_guarantee(result.verdict) != GUARANTEES["broker-failed"]
+    assert NAMED.get(name, "") in broken_guarantee(result.verdict)
+    assert result.digest == plan.digest, "the run has changed; run `python -m tools.renew_plans`"
     assert run_plan(attrs.evolve(plan, without=())).outcome is Outcome.HOLDS
 
 

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final, cast
 
 from tautolog.core.control import METADATA_FETCHES, METADATA_TOPIC_ID, VOTES
-from tautolog.core.errors import ErrorCode, InvariantBroken
+from tautolog.core.errors import CommittedMetadataLost, ErrorCode
 from tautolog.core.messages import api_keys
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
 from tautolog.core.messages.fetch import ReplicaState as Replica
@@ -241,7 +241,7 @@ class Follower:
     def _truncate(self, end_offset: int) -> None:
         member = self._member
         if end_offset < member.high_watermark:
-            raise InvariantBroken(
+            raise CommittedMetadataLost(
                 f"the leader of epoch {member.epoch} lacks metadata from offset {end_offset} on, "
                 f"though everything below {member.high_watermark} is committed"
             )

@@ -1,0 +1,53 @@
+"""The guarantees that the invariants of a simulation protect, in the words of a user.
+
+An invariant says what is wrong inside a broker. Its guarantee says why a user cares. The history has both, in the event `failed`.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+
+class Guarantee(StrEnum):
+    """One sentence without a full stop. It is printed after "broken guarantee:"."""
+
+    # partitions
+    REPLICAS_AGREE = "the replicas of a partition must not differ in their committed records"
+    RECORDS_SURVIVE = "committed records must survive a change of the leader"
+    ONE_LEADER = "a partition has one leader in each epoch"
+    FENCED_BROKER = "a broker that was fenced or has restarted must not act in its old role"
+    DURABLE = "what a broker confirms must survive a power cut"
+    CONFIRMED_IS_COMMITTED = "a broker confirms only what is committed"
+    OFFSETS_GROW = "the offsets of a partition must not go back"
+    READS = "a consumer gets exactly the committed records of the log"
+    COMPACTION = "compaction keeps the newest committed value of each key"
+    RETENTION = "records are deleted only when the configs or a request allow it"
+    # metadata
+    METADATA_SURVIVES = "committed metadata must survive, and is the same on all controllers"
+    ONE_CONTROLLER = "the cluster has one active controller in each epoch"
+    LEGAL_ELECTIONS = "the active controller changes only by a proper election, after the majority has lost it"
+    UNIQUE_IDS = "no id and no epoch is given out twice"
+    # producers
+    IDEMPOTENCE = "the batches of an idempotent producer are stored once, and in order"
+    FENCED_PRODUCER = "a producer that was replaced must not write"
+    ATOMIC_TRANSACTIONS = "either all records of a transaction are visible or none"
+    # groups
+    ONE_OWNER = "in a group, a partition has one owner"
+    FENCED_MEMBER = "a member that was replaced must not commit"
+    COMMITTED_OFFSETS = "a group gets back the offset that it committed last"
+    SHARED_RECORDS = (
+        "a share group gives a record to one member at a time, until it is acknowledged or at its delivery limit"
+    )
+    # all parts
+    RESTORED = "a restart or a change of the leader must not change the stored state"
+    NO_EARLY_EXPIRY = "nothing expires before its timeout"
+    PROGRESS = "work that is due must be done"
+    ANSWERED = "each request gets an answer"
+
+
+OF_MODELS = {
+    "quorum": Guarantee.LEGAL_ELECTIONS,
+    "replication-elr": Guarantee.RECORDS_SURVIVE,
+    "groups": Guarantee.FENCED_MEMBER,
+}
+"""What a step endangers that a model does not allow."""
