@@ -6,7 +6,7 @@ others have all kinds of faults (Groce et al., Swarm Testing, 2012). The plan is
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from tautolog.campaign.profiles import Profile
@@ -15,7 +15,8 @@ from tautolog.net.node import Fsync
 from tautolog.sim.choices import Stream
 from tautolog.sim.faults import FAULTS, Fault, apply
 from tautolog.sim.process import State
-from tautolog.sim.scheduler import MILLISECOND
+from tautolog.sim.server_process import ServerProcess
+from tautolog.sim.triggers import Triggers
 from tautolog.sim.world import World
 
 _CLIENTS: Final = "client-"
@@ -75,32 +76,63 @@ def draw_fault(stream: Stream, kind: str, at_ms: int, brokers: Sequence[str], cl
 
 
 class Nemesis:
-    """Carries out a plan, and records each fault in the history."""
+    """Carries out a plan, and records each fault in the history.
 
-    def __init__(self, world: World, recorder: Recorder, plan: Sequence[Fault]) -> None:
+    `allows(fault)` is asked when a fault is about to begin, with its machines and its time. A fault that it refuses is left out.
+    """
+
+    def __init__(
+        self, world: World, recorder: Recorder, plan: Sequence[Fault], allows: Callable[[Fault], bool] = lambda _: True
+    ) -> None:
         self.world = world
         self.recorder = recorder
         self.plan = list(plan)
         self.struck: list[Fault] = []
-        """The faults that have begun."""
-        for fault in self.plan:
-            world.scheduler.at(fault.at_ms * MILLISECOND, self._begin, fault)
+        """The faults that have begun, each with its real time and its machines."""
+        self._allows = allows
+        self._ends: list[tuple[Fault, Callable[[], None]]] = []
+        self._triggers = Triggers(world, self.plan, self._begin)
+
+    @property
+    def due(self) -> list[Fault]:
+        """The entries of the plan whose time has come. They are enough to repeat the run until now."""
+        return self._triggers.due
+
+    @property
+    def gone(self) -> set[str]:
+        """The machines that stay dead or cut off. Of a link that stays cut, this is the first machine."""
+        return {fault.target[0] for fault, _ in self._ends if fault.lasting}
 
     def _begin(self, fault: Fault) -> None:
+        if not self._allows(fault):
+            return
         self.struck.append(fault)
         value = fault.as_json()
         del value["at_ms"], value["kind"]
         self.recorder.note("nemesis", fault.kind, value)
-        apply(self.world, fault)
+        self._ends.append((fault, apply(self.world, fault)))
 
-    def heal(self) -> None:
-        """End all faults: every machine runs, and all links and disks work."""
-        self.recorder.note("nemesis", "heal")
+    def heal(self, *, lasting: bool = False) -> None:
+        """End the faults, and begin no more: every broker runs, and all links and disks work. Clients that stay dead do not return.
+
+        With `lasting`, all lasting faults stay.
+        """
+        self.recorder.note("nemesis", "heal", {"gone": sorted(self.gone)} if lasting else None)
+        self._triggers.disarm()
+        ends, self._ends = self._ends, []
+        for fault, end in ends:
+            is_broker = isinstance(self.world.processes.get(fault.target[0]), ServerProcess)
+            if fault.lasting and (lasting or (FAULTS[fault.kind].layer == "process" and not is_broker)):
+                self._ends.append((fault, end))
+            else:
+                end()
         network = self.world.network
         for link in network.links():
             network.heal(link.source, link.target)
+            if link.clogged_until_ns > self.world.now_ns:
+                network.unblock(link.source, link.target)
             link.loss_ppm = link.bytes_per_second = 0
         for process in self.world.processes.values():
             process.resume()
-            if process.state is State.DOWN:
+            if process.state is State.DOWN and not process.stays_down:
                 process.start()

@@ -1,36 +1,54 @@
 """The table of faults: how each kind begins and ends in a world, and what its `amount` means.
 
 A fault is data: time, kind, target, amount and duration. So the faults of a run are a plan that can be saved, edited and
-replayed. Other modules create the plan.
+replayed. Other modules create the plan. `tautolog.sim.triggers` decides when and where a fault with an event or a role strikes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from signal import SIGTERM
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import attrs
 
-from tautolog.core.quorum.voter_changes import remove_voter
+from tautolog.core.node import CONTROLLERS
+from tautolog.core.ports import StorageError
+from tautolog.core.quorum.quorum import Quorum
+from tautolog.core.quorum.records import VoterEndpoint
+from tautolog.core.quorum.voter_changes import add_voter, remove_voter
 from tautolog.sim.disk import Operation
 from tautolog.sim.machine import Machine
 from tautolog.sim.network import Link
-from tautolog.sim.process import Process
+from tautolog.sim.process import Process, State
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 
+OPTIONAL: Final = {"on": "", "skip": 0, "delay_us": 0, "lasting": False}
+"""The fields that a plan has only if they differ from these values. So the checksums of plans without them stay the same."""
+LASTING: Final = ("kill", "power-off", "cut", "cut-one-way", "isolate")
+"""The kinds of faults that can last."""
+
 
 @attrs.frozen
 class Fault:
-    """One entry of a plan. `target` names a machine, or two machines for a fault of their links."""
+    """One entry of a plan. `target` names a machine or a role, or two of them for a fault of their links."""
 
     at_ms: int
     kind: str
     target: tuple[str, ...]
     for_ms: int = 0
     amount: int = 0
+    on: str = ""
+    """The event for which the fault waits from `at_ms` on (`tautolog.sim.events`). Without one, `at_ms` triggers it."""
+    skip: int = 0
+    """How often the event happens before it triggers the fault."""
+    delay_us: int = 0
+    """The time from the trigger to the fault."""
+    lasting: bool = False
+    """Whether the fault has no end. Then `for_ms` means nothing."""
 
     def as_json(self) -> dict[str, Any]:
         """The fields, in the form that plans and histories use."""
@@ -40,13 +58,16 @@ class Fault:
             "target": list(self.target),
             "for_ms": self.for_ms,
             "amount": self.amount,
+            **{name: getattr(self, name) for name, default in OPTIONAL.items() if getattr(self, name) != default},
         }
 
     def __str__(self) -> str:
         """One line for the user."""
         amount = f", amount {self.amount}" if FAULTS[self.kind].amounts != (0, 0) else ""
-        when = f"at {self.at_ms / 1000:7.3f} s for {self.for_ms / 1000:6.3f} s"
-        return f"{when}  {self.kind}: {' and '.join(self.target)}{amount}"
+        length = "    good" if self.lasting else f"{self.for_ms / 1000:6.3f} s"
+        event = f", on {self.on}" + (f" number {self.skip + 1}" if self.skip else "") if self.on else ""
+        delay = f", {self.delay_us / 1000:g} ms later" if self.delay_us else ""
+        return f"at {self.at_ms / 1000:7.3f} s for {length}  {self.kind}: {' and '.join(self.target)}{amount}{event}{delay}"
 
 
 Act: TypeAlias = Callable[[World, Fault], None]
@@ -69,11 +90,45 @@ class Kind(NamedTuple):
         return 2 if self.layer == "network" and self.name != "isolate" else 1
 
 
-def apply(world: World, fault: Fault) -> None:
-    """Begin a fault now, and end it after `for_ms`."""
+def apply(world: World, fault: Fault) -> Callable[[], None]:
+    """Begin a fault of machines now, and end it after `for_ms`. Return a function that ends it earlier, or that ends a lasting one."""
     kind = FAULTS[fault.kind]
     kind.begin(world, fault)
-    world.scheduler.after(fault.for_ms * MILLISECOND, lambda _: kind.end(world, fault))
+    ended = False
+
+    def end(_: None = None) -> None:
+        nonlocal ended
+        if not ended:
+            ended = True
+            if fault.lasting:
+                _keep(world, fault, stays=False)
+            kind.end(world, fault)
+
+    if fault.lasting:
+        _keep(world, fault, stays=True)
+    else:
+        world.scheduler.after(fault.for_ms * MILLISECOND, end)
+    return end
+
+
+def _keep(world: World, fault: Fault, *, stays: bool) -> None:
+    """Decide whether the end of another fault on the same target can undo this one."""
+    host, network = fault.target[0], world.network
+    if FAULTS[fault.kind].layer == "process":
+        for process in world.processes.values():
+            if host in {process.name, process.host}:
+                process.stays_down = stays
+        return
+    if fault.kind == "isolate":
+        links = [link for link in network.links() if host in {link.source, link.target}]
+        if stays:
+            network.unreachable[host] = None  # also for clients that come later
+        else:
+            network.unreachable.pop(host, None)
+    else:
+        links = list(_pair(world, fault)[: 2 if fault.kind == "cut" else 1])
+    for link in links:
+        link.stays_cut = stays and link.cut
 
 
 def _nothing(world: World, fault: Fault) -> None:
@@ -133,6 +188,14 @@ def _clog(world: World, fault: Fault) -> None:
     world.network.clog(fault.target[0], fault.target[1], fault.for_ms * MILLISECOND)
 
 
+def _stall(world: World, fault: Fault) -> None:
+    world.network.stall(fault.target[0], fault.target[1], max(1, fault.amount))
+
+
+def _end_stall(world: World, fault: Fault) -> None:
+    world.network.unblock(fault.target[0], fault.target[1])
+
+
 def _reset(world: World, fault: Fault) -> None:
     for connection in world.network.between(*fault.target):
         connection.reset()
@@ -181,6 +244,8 @@ def _power_off(world: World, fault: Fault) -> None:
 
 
 def _power_on(world: World, fault: Fault) -> None:
+    if fault.target[0] in world.processes and _process(world, fault).stays_down:
+        return
     _machine(world, fault).power_on()
     if fault.target[0] in world.processes:
         _start(world, fault)
@@ -195,14 +260,32 @@ def _wipe(world: World, fault: Fault) -> None:
 # the cluster
 
 
-def _remove_voter(world: World, fault: Fault) -> None:
-    """An administrator sends RemoveRaftVoter to the controller. The controller sends the change with its next step."""
+def _controllers(world: World) -> Iterator[Quorum]:
+    """The running nodes that take themselves for the leader of the quorum."""
     for process in world.processes.values():
         quorum = getattr(process.node, "quorum", None) if isinstance(process, ServerProcess) else None
-        if quorum is not None and quorum.leader_id == quorum.node_id:
-            for voter in quorum.voters:
-                if voter.endpoints[0].host == fault.target[0]:
+        if quorum is not None and quorum.leader_id == quorum.node_id and process.state is State.RUNNING:
+            yield quorum
+
+
+def _remove_voter(world: World, fault: Fault) -> None:
+    """An administrator sends RemoveRaftVoter to the controller. The controller sends the change with its next step."""
+    for quorum in _controllers(world):
+        for voter in quorum.voters:
+            if voter.endpoints[0].host == fault.target[0]:
+                with suppress(StorageError):  # the administrator gets an error
                     remove_voter(quorum, None, voter.voter_id, voter.voter_directory_id)
+
+
+def _add_voter(world: World, fault: Fault) -> None:
+    """The same for AddRaftVoter, with the disk that the node has now."""
+    process = world.processes.get(fault.target[0])
+    joining = getattr(process.node, "quorum", None) if isinstance(process, ServerProcess) else None
+    if joining is not None and isinstance(process, ServerProcess):
+        endpoint = VoterEndpoint(CONTROLLERS, process.host, process.listeners[CONTROLLERS])
+        for quorum in _controllers(world):
+            with suppress(StorageError):
+                add_voter(quorum, None, joining.node_id, joining.directory_id, [endpoint])
 
 
 # clocks
@@ -297,6 +380,10 @@ _KINDS: Final = (
     Kind("isolate", "network", "nothing passes between one machine and any other", _isolate, _rejoin),
     Kind("clog", "network", "everything from the first machine to the second waits", _clog, _nothing),
     Kind(
+        "stall", "network", "data from the first machine to the second waits on the `amount` connections that were used last",
+        _stall, _end_stall, (1, 4),
+    ),
+    Kind(
         "slow-link", "network", "`amount` bytes a second",
         _set_links(bytes_per_second=lambda amount: amount), _set_links(bytes_per_second=lambda _: 0), (500, 50_000),
     ),
@@ -310,6 +397,7 @@ _KINDS: Final = (
     Kind("pause", "process", "SIGSTOP, and SIGCONT at the end", _pause, _resume, lasts_ms=(100, 15_000)),
     Kind("wipe", "process", "power off, and an empty disk at the start", _wipe, _power_on),
     Kind("remove-voter", "cluster", "the controller removes it from the voters of the metadata quorum", _remove_voter, _nothing, lasts_ms=(0, 0)),
+    Kind("add-voter", "cluster", "the controller adds it to these voters", _add_voter, _nothing, lasts_ms=(0, 0)),
     Kind("clock-drift", "clock", "`amount` parts per million fast", _drift, _end_drift, (-200_000, 200_000)),
     Kind("clock-forward", "clock", "the time of day is set `amount` ms ahead", _step_clock, _nothing, (1, 3_000_000)),
     Kind("clock-back", "clock", "the time of day is set back by -`amount` ms", _step_clock, _nothing, (-3_000_000, -1)),
@@ -318,6 +406,9 @@ _KINDS: Final = (
     Kind("disk-full", "disk", "room for `amount` bytes more", _full_disk, _end_full_disk, (0, 5000)),
     Kind("write-error", "disk", "the next `amount` appends and replacements fail and change nothing", _failing("append", "replace"), _end_disk_errors, (1, 20)),
     Kind("read-error", "disk", "the next `amount` reads fail", _failing("read"), _end_disk_errors, (1, 20)),
+    Kind("truncate-error", "disk", "the next `amount` truncations fail", _failing("truncate"), _end_disk_errors, (1, 5)),
+    Kind("remove-error", "disk", "the next `amount` removals of files fail", _failing("remove"), _end_disk_errors, (1, 5)),
+    Kind("rename-error", "disk", "the next `amount` renames fail", _failing("rename"), _end_disk_errors, (1, 5)),
     Kind("sync-error", "disk", "the next sync fails, and its data is lost", _failing("sync"), _end_disk_errors, (1, 1)),
     Kind("bit-rot", "disk", "one stored bit is flipped, the one that `amount` says", _rot, _nothing, (0, 1 << 40), (0, 0)),
     Kind("bit-rot-on-read", "disk", "`amount` reads of logs have one bit flipped", _rot_reads, _end_disk_errors, (1, 5)),

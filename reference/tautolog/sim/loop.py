@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import errno
+import inspect
 import math
 import socket
 from collections import deque
@@ -257,7 +258,7 @@ class SimLoop(SocketLoop):
         self._closed = True
         for task in self._tasks.values():
             coroutine: Any = task.get_coro()
-            if getattr(coroutine, "cr_frame", None) is not None and coroutine.cr_frame.f_lasti < 0:
+            if inspect.iscoroutine(coroutine) and inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED:
                 coroutine.close()  # it never began; Python would warn
 
     def free(self, first: Callable[[], object] = lambda: None) -> None:

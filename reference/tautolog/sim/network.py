@@ -62,6 +62,7 @@ class Link:
     """One direction between two machines: its delay and its faults."""
 
     __slots__ = (
+        "bandwidth",
         "bytes_per_second",
         "clogged_until_ns",
         "cut",
@@ -73,6 +74,7 @@ class Link:
         "lost",
         "pipes",
         "source",
+        "stays_cut",
         "stream",
         "target",
     )
@@ -84,9 +86,13 @@ class Link:
         self.latency_ns = 150 * MICROSECOND
         self.jitter_ns = 100 * MICROSECOND
         self.loss_ppm = 0
+        self.bandwidth = 0
+        """The bytes a second without a fault. 0 is unlimited."""
         self.bytes_per_second = 0
-        """0 is unlimited."""
+        """The bytes a second during a fault, or 0."""
         self.cut = False
+        self.stays_cut = False
+        """Whether `heal` leaves the cut."""
         self.clogged_until_ns = 0
         self.free_at_ns = 0
         self.pipes: list[Pipe] = []
@@ -99,9 +105,9 @@ class Link:
         delay = self.latency_ns
         if self.jitter_ns:
             delay += self.stream.below(self.jitter_ns)
-        if self.bytes_per_second:
+        if speed := self.bytes_per_second or self.bandwidth:
             start = max(self.free_at_ns, now_ns)
-            self.free_at_ns = start + size * SECOND // self.bytes_per_second
+            self.free_at_ns = start + size * SECOND // speed
             delay += self.free_at_ns - now_ns
         return delay
 
@@ -121,13 +127,14 @@ class Pipe:
 
     __slots__ = (
         "_held",
-        "_last_ns",
         "_retries",
         "_retrying",
         "connection",
         "dead",
+        "last_ns",
         "link",
         "network",
+        "stalled",
         "to_listener",
         "under_way",
     )
@@ -140,7 +147,10 @@ class Pipe:
         self.dead = False
         self.under_way = 0
         """The number of sent segments that have not arrived."""
-        self._last_ns = 0
+        self.last_ns = 0
+        """The time at which the last segment arrives, unless a fault holds it."""
+        self.stalled = False
+        """Whether this pipe holds its segments, while other connections of the link work."""
         self._held: list[tuple[int, Any]] = []
         self._retries = 0
         self._retrying = False
@@ -152,15 +162,15 @@ class Pipe:
         arrival = now_ns + link.delay_ns(now_ns, size)
         if link.loss_ppm:
             arrival += link.retransmissions_ns()
-        self._last_ns = max(self._last_ns, arrival)
+        self.last_ns = max(self.last_ns, arrival)
         self.under_way += 1
-        scheduler.at(self._last_ns, self._arrive, (kind, payload))
+        scheduler.at(self.last_ns, self._arrive, (kind, payload))
 
     def _arrive(self, segment: tuple[int, Any]) -> None:
         if self.dead:
             return
         link = self.link
-        if self._held or link.cut or link.clogged_until_ns > self.network.scheduler.now_ns:
+        if self._held or link.cut or self.stalled or link.clogged_until_ns > self.network.scheduler.now_ns:
             if not self._held:
                 link.pipes.append(self)
             self._held.append(segment)
@@ -193,7 +203,7 @@ class Pipe:
         for position, segment in enumerate(held):
             if self.dead:
                 return
-            if self.link.cut:
+            if self.link.cut or self.stalled:
                 self._held = held[position:] + self._held
                 self.link.pipes.append(self)
                 return
@@ -278,6 +288,10 @@ class Network:
         """Called with the bytes that a process has written."""
         self.on_arrived: Callable[[Pipe, bytes], None] = lambda _pipe, _data: None
         """Called with the bytes that have reached the other machine."""
+        self.observers: list[Callable[[Pipe, bytes], None]] = []
+        """Each is called like `on_sent`."""
+        self.unreachable: dict[str, None] = {}
+        """The machines whose new links begin with a cut that stays."""
         self.connections: dict[int, Connection] = {}
         """The connections by number. Those that both ends have forgotten are removed from time to time."""
         self._choices = choices
@@ -293,6 +307,7 @@ class Network:
         if link is None:
             link = Link(source, target, self._choices.stream(f"network/{source}>{target}"))
             self._prepare(link)
+            link.cut = link.stays_cut = source != target and (source in self.unreachable or target in self.unreachable)
             self._links[source, target] = link
         return link
 
@@ -334,10 +349,27 @@ class Network:
         link.clogged_until_ns = max(link.clogged_until_ns, self.scheduler.now_ns + for_ns)
         self.scheduler.at(link.clogged_until_ns, self._release, link)
 
+    def stall(self, source: str, target: str, connections: int) -> None:
+        """Hold the data from one machine to another on the connections that were used last. New connections work."""
+        used = sorted(self.between(source, target), key=lambda one: -max(one.forward.last_ns, one.backward.last_ns))
+        for connection in used[:connections]:
+            (connection.forward if connection.caller.host == source else connection.backward).stalled = True
+
+    def unblock(self, source: str, target: str) -> None:
+        """End the clog and the stalls of a link now."""
+        link = self.link(source, target)
+        link.clogged_until_ns = 0
+        for pipe in link.pipes:
+            pipe.stalled = False
+        for connection in self.between(source, target):
+            (connection.forward if connection.caller.host == source else connection.backward).stalled = False
+        if link.pipes:
+            self.scheduler.after(0, self._release, link)
+
     def heal(self, source: str, target: str) -> None:
         """End the cut in both directions. Connections continue after their next retransmission."""
         for link in (self.link(source, target), self.link(target, source)):
-            if link.cut:
+            if link.cut and not link.stays_cut:
                 link.cut = False
                 self.scheduler.after(link.stream.below(RETRANSMIT_NS), self._release, link)
 

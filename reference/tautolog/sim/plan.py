@@ -16,7 +16,9 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.sim.faults import FAULTS, Fault
+from tautolog.sim.events import EVENTS
+from tautolog.sim.faults import FAULTS, LASTING, OPTIONAL, Fault
+from tautolog.sim.roles import ROLES
 from tautolog_files import UnreadableError, read_json
 
 VERSION: Final = 1
@@ -127,8 +129,8 @@ def from_json(data: Any) -> Plan:
 
 
 def _fault(data: Any) -> Fault:
-    names = {field.name for field in attrs.fields(Fault)}
-    if not isinstance(data, dict) or data.keys() != names:
+    names = {field.name for field in attrs.fields(Fault)} - OPTIONAL.keys()
+    if not isinstance(data, dict) or data.keys() - OPTIONAL.keys() != names:
         raise PlanError(f"has a fault that does not have the fields {', '.join(sorted(names))}: {json.dumps(data)}")
     if data["kind"] not in list(FAULTS):
         raise PlanError(f"has a fault of an unknown kind: {json.dumps(data['kind'])}")
@@ -138,6 +140,15 @@ def _fault(data: Any) -> Fault:
     if any(type(number) is not int for number in numbers) or min(numbers[:2]) < 0 or data["amount"] < least:
         raise PlanError(f"has a fault with a wrong time or amount: {json.dumps(data)}")
     kinds = [type(target) for target in targets] if isinstance(targets, list) else []
-    if kinds != [str] * FAULTS[data["kind"]].targets:
+    if kinds != [str] * FAULTS[data["kind"]].targets or any(one[:1] == "@" and one not in ROLES for one in targets):
         raise PlanError(f"has a fault with a wrong target: {json.dumps(data)}")
-    return Fault(data["at_ms"], data["kind"], tuple(targets), data["for_ms"], data["amount"])
+    for name, default in OPTIONAL.items():
+        value = data.get(name, default)
+        if type(value) is not type(default) or (type(value) is int and value < 0):
+            raise PlanError(f"has a fault with a wrong {name!r}: {json.dumps(data)}")
+    fault = Fault(**{**data, "target": tuple(targets)})
+    if fault.on and fault.on not in EVENTS:
+        raise PlanError(f"has a fault that waits for an unknown event: {json.dumps(fault.on)}")
+    if fault.lasting and fault.kind not in LASTING:
+        raise PlanError(f"has a lasting {fault.kind}, but only these faults can last: {', '.join(LASTING)}")
+    return fault

@@ -44,6 +44,8 @@ class Process:
         self.name = name
         self.site = machine.site
         self.state = State.DOWN
+        self.stays_down = False
+        """Whether `start` has no effect, because of a lasting fault."""
         self.runs = 0
         """How often the process was started. This is also the number of the current run."""
         self.loop: SimLoop = None  # type: ignore[assignment]  # there is one while it runs
@@ -85,6 +87,8 @@ class Process:
 
     def start(self) -> None:
         """Start the process, and its machine if that has no power."""
+        if self.stays_down:
+            return
         self.machine.power_on()
         if self.state is State.DOWN:
             self.state = State.RUNNING

@@ -317,7 +317,10 @@ class SimTransport(asyncio.Transport):
 
     def _send(self, data: bytes) -> None:
         size = len(data)
-        self._pipe.network.on_sent(self._pipe, data)
+        network = self._pipe.network
+        network.on_sent(self._pipe, data)
+        for observer in network.observers:
+            observer(self._pipe, data)
         self._unread_bytes += size
         at = self._machine.cut(size)
         if at:

@@ -35,6 +35,8 @@ class World(Site):
         self.processes: dict[str, Process] = {}
         self.observers: set[str] = set()
         """The machines that no fault cuts off."""
+        self.node_observers: list[Callable[[ServerProcess, Any], None]] = []
+        """Each is called with every new node of a server, before its start."""
 
     # building: each process runs on a machine with its name, unless `host` names another one
 
@@ -50,7 +52,14 @@ class World(Site):
     ) -> ServerProcess:
         """Add a server with a port for clients and a port for other nodes. `make` creates the node of each run."""
         listeners = {CLIENTS: port, CONTROLLERS: node_port}
-        process = ServerProcess(self.machine(host or name), name, listeners, make, fsync=fsync)
+
+        def observed(disk: SimDisk, process: ServerProcess) -> Any:
+            node = make(disk, process)
+            for observer in self.node_observers:
+                observer(process, node)
+            return node
+
+        process = ServerProcess(self.machine(host or name), name, listeners, observed, fsync=fsync)
         self.add(process)
         return process
 

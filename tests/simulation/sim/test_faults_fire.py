@@ -3,6 +3,7 @@
 import pytest
 
 from support.sim_lab import BROKER, Lab
+from tautolog.core.ports import StorageError
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.consumer import Revoked, Trouble
@@ -95,6 +96,15 @@ def test_clogged_link_delays_data_without_loss(lab):
     lab.fault("clog", PRODUCER, BROKER, for_ms=1500)
     delivery, took_ms = timed(lab, producer)
     assert (delivery.outcome, 1400 < took_ms < 1700) == ("ok", True)
+
+
+@covers("stall")
+def test_stall_holds_the_open_connections_but_not_new_ones(lab):
+    producer = lab.producer()
+    lab.sent(producer, b"warm up")
+    lab.fault("stall", PRODUCER, BROKER, for_ms=60_000, amount=9)
+    delivery, took_ms = timed(lab, producer)
+    assert (delivery.outcome, 2000 < took_ms < 5000) == ("ok", True)  # after its request timeout
 
 
 @covers("slow-link")
@@ -398,8 +408,21 @@ def test_misdirected_write_is_never_read_as_a_record(lab):
     assert values != [b"first", b"second"]
 
 
-@covers("remove-voter")
-def test_removed_voter_is_known_to_all_controllers():
+@covers("truncate-error", "remove-error", "rename-error")
+@pytest.mark.parametrize(("operation", "arguments"), [("truncate", [1]), ("remove", []), ("rename", ["new/b"])])
+def test_error_of_one_operation_ends_with_the_fault(lab, operation, arguments):
+    disk = lab.broker.disk
+    disk.append("new/a", b"data")
+    lab.fault(f"{operation}-error", BROKER, for_ms=10, amount=5)
+    with pytest.raises(StorageError):
+        getattr(disk, operation)("new/a", *arguments)
+    lab.run(20)
+    getattr(disk, operation)("new/a", *arguments)
+    assert disk.size("new/a") < 4
+
+
+@covers("remove-voter", "add-voter")
+def test_change_of_the_voters_is_known_to_all_controllers():
     world = World(Seeded(1))
     cluster = Cluster(world, ["a", "b", "c"], {})
     cluster.start()
@@ -408,6 +431,9 @@ def test_removed_voter_is_known_to_all_controllers():
     apply(world, Fault(0, "remove-voter", ("b",)))
     world.run_for(2000)
     assert [broker.node.quorum.voters.ids for broker in brokers] == [[1, 3]] * 3
+    apply(world, Fault(0, "add-voter", ("b",)))
+    world.run_for(2000)
+    assert [broker.node.quorum.voters.ids for broker in brokers] == [[1, 2, 3]] * 3
 
 
 def test_every_fault_is_tested():

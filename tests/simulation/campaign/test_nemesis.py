@@ -1,0 +1,136 @@
+"""Faults that an event triggers, faults that name a role, and faults that last."""
+
+import pytest
+
+from tautolog.campaign.faults import Nemesis
+from tautolog.history.recorder import Recorder
+from tautolog.sim.choices import Seeded
+from tautolog.sim.clients.producer import Producer
+from tautolog.sim.cluster import Cluster, Topic
+from tautolog.sim.faults import Fault
+from tautolog.sim.process import State
+from tautolog.sim.world import World
+
+SETTINGS = {"default.replication.factor": "3", "min.insync.replicas": "2"}
+
+
+class Scene:
+    def __init__(self):
+        self.world = World(Seeded(1))
+        self.cluster = Cluster(self.world, 3, SETTINGS)
+        self.cluster.start([Topic("orders")])
+        self.producer = self.cluster.start_client("producer", Producer, client_id="producer", linger_ms=0)
+        self.send()
+        self.leader = self.cluster.leader("orders")
+
+    def nemesis(self, *faults, **options):
+        return Nemesis(self.world, Recorder(lambda: self.world.now_ns), faults, **options)
+
+    def send(self, run_ms=100):
+        self.producer.act(lambda now: self.producer.node.send(now, "orders", b"x", partition=0))
+        self.world.run_for(run_ms)
+
+    def ends(self):
+        return sorted(broker.node.replicas.get("orders", 0).log.end_offset for broker in self.cluster.brokers)
+
+
+@pytest.fixture
+def scene():
+    scene = Scene()
+    with scene.world:
+        yield scene
+
+
+def test_fault_waits_for_its_event_and_strikes_before_the_record_is_replicated(scene):
+    nemesis = scene.nemesis(Fault(0, "isolate", ("@node",), 5000, on="unreplicated", skip=1))
+    scene.send()
+    assert nemesis.struck == []
+    scene.send()
+    assert [fault.target for fault in nemesis.struck] == [(scene.leader.name,)]
+    assert scene.ends() == [2, 2, 3]
+
+
+def test_power_cut_on_a_sync_meets_unsynced_data(scene):
+    seen = []
+    disk = scene.leader.disk
+
+    def unsynced(_fault):
+        folder = scene.leader.node.replicas.get("orders", 0).log.folder
+        seen.extend(len(data) < disk.size(path) for path, data in disk.durable_files(folder).items())
+        return False
+
+    nemesis = scene.nemesis(Fault(0, "power-off", ("@node",), on="sync"), allows=unsynced)
+    scene.send()
+    assert any(seen)
+    assert (nemesis.struck, scene.leader.runs) == ([], 1)
+
+
+def test_faults_with_one_trigger_get_the_machines_of_that_moment(scene):
+    at_ms = scene.world.now_ms + 1
+    nemesis = scene.nemesis(
+        Fault(at_ms, "kill", ("@leader",), 1000),
+        Fault(at_ms, "cut", ("@leader", "@followers"), 10, delay_us=500_000),
+    )
+    scene.world.run_for(600)
+    followers = {broker.name for broker in scene.cluster.brokers} - {scene.leader.name}
+    assert scene.cluster.leader("orders") is not scene.leader
+    assert {fault.target for fault in nemesis.struck[1:]} == {(scene.leader.name, name) for name in followers}
+    assert [fault.at_ms - at_ms for fault in nemesis.struck] == [0, 500, 500]
+
+
+@pytest.mark.parametrize(
+    "event",
+    ["candidate", "vote", "controller-elected", "controller-active", "metadata-appended", "metadata-sync",
+     "broker-fenced", "leader-elected", "leader-followed", "started", "recovering", "isr-grows", "unclean-shutdown",
+     "sent:broker-registration", "handled:vote"],
+)  # fmt: skip
+def test_failover_has_the_event(scene, event):
+    nemesis = scene.nemesis(
+        Fault(0, "power-off", ("@controller",), 2500),
+        Fault(5000, "kill", ("@follower",), 300),
+        Fault(0, "clock-forward", ("@node",), amount=1, on=event),
+    )
+    assert scene.world.run_for(15_000, lambda: any(fault.on for fault in nemesis.struck))
+
+
+def test_stalled_request_arrives_after_its_repetition(scene):
+    options = {"client_id": "p", "linger_ms": 0, "request_timeout_ms": 200, "idempotent": False}
+    scene.producer = scene.cluster.start_client("repeating", Producer, **options)
+    scene.nemesis(Fault(0, "stall", ("@peer", "@node"), 1000, amount=1, on="sent:produce"))
+    scene.send(900)
+    assert scene.ends() == [2, 2, 2]
+    scene.world.run_for(200)
+    assert scene.ends() == [3, 3, 3]
+
+
+def test_lasting_faults_survive_the_ends_of_other_faults_and_the_first_healing(scene):
+    broker, network = scene.cluster.brokers[2], scene.world.network
+    nemesis = scene.nemesis(
+        Fault(0, "power-off", ("broker-3",), 50),
+        Fault(0, "kill", ("broker-3",), lasting=True),
+        Fault(0, "kill", ("producer",), lasting=True),
+        Fault(0, "isolate", ("broker-1",), 50),
+        Fault(0, "cut", ("broker-3", "broker-1"), lasting=True),
+        Fault(0, "pause", ("broker-2",), 60_000),
+        Fault(0, "kill", ("@node",), 60_000, on="metadata-appended", skip=1),
+    )
+    scene.world.run_for(100)
+    nemesis.heal(lasting=True)
+    scene.world.run_for(3000)
+    assert nemesis.gone == {"broker-3", "producer"}
+    assert [one.state for one in scene.cluster.brokers] == [State.RUNNING, State.RUNNING, State.DOWN]
+    assert [network.link("broker-1", name).cut for name in ("broker-2", "broker-3")] == [False, True]
+    nemesis.heal()
+    scene.cluster.wait(scene.cluster.is_ready, "all brokers serve")
+    assert (nemesis.gone, broker.state, scene.producer.state) == ({"producer"}, State.RUNNING, State.DOWN)
+    assert not network.link("broker-1", "broker-3").cut
+    assert len(nemesis.struck) == 6
+
+
+def test_lasting_isolation_also_cuts_off_later_clients(scene):
+    nemesis = scene.nemesis(Fault(0, "isolate", ("broker-1",), lasting=True))
+    scene.world.run_for(1)
+    link = scene.world.network.link("later", "broker-1")
+    assert link.cut
+    nemesis.heal()
+    assert not link.cut
