@@ -1,6 +1,7 @@
 """Rare situations. A test campaign must reach each of them at least once, or it does not test the code that handles them.
 
-The core adds a situation to `Runtime.reached` when it happens. Nothing in the core reads this set.
+The core adds a situation to `Runtime.reached` when it happens. Nothing in the core reads this set. In the simulator, each
+situation can trigger a fault.
 """
 
 from __future__ import annotations
@@ -29,3 +30,21 @@ class Situation(StrEnum):
     """The coordinator of a group moves to another broker during a rebalance."""
     OLD_GENERATION = "old-generation"
     """A member commits offsets with an older generation."""
+    LAST_KNOWN_LEADER = "last-known-leader"
+    """No replica is known to have all committed records, so the last leader leads again, or any replica if the topic permits it."""
+    LAGGING_FOLLOWER = "lagging-follower"
+    """A leader proposes to remove a follower that has not caught up in time."""
+    BEHIND_LOG_START = "behind-log-start"
+    """A follower drops its log, because its leader has deleted the records that come next."""
+    UNOPENED_LOG = "unopened-log"
+    """A log cannot be opened, so its partition is set aside."""
+    METADATA_TRUNCATION = "metadata-truncation"
+    """A node removes metadata that the controller does not have."""
+    FETCHED_SNAPSHOT = "fetched-snapshot"
+    """A node replaces its metadata by a snapshot of the controller."""
+    EXPIRED_SESSION = "expired-session"
+    """A member of a classic group is removed, because it sends no heartbeats."""
+    TRANSACTION_TIMEOUT = "transaction-timeout"
+    """A transaction is aborted, because it is open for too long."""
+    INHERITED_DECISION = "inherited-decision"
+    """A coordinator loads a transaction whose end is decided, and writes its markers."""

@@ -344,6 +344,8 @@ class Brokers:
         outcome = elections.elect(partition, rules, isr=isr, lost=lost)
         if outcome.leader in partition.elr:
             self._runtime.reached.add(Situation.ELIGIBLE_LEADER)
+        elif outcome.recovering and not partition.recovering:
+            self._runtime.reached.add(Situation.LAST_KNOWN_LEADER)
         return outcome
 
     def _write(self, first: list[MetadataRecord], changes: list[MetadataRecord]) -> ErrorCode:

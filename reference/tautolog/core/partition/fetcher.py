@@ -310,6 +310,7 @@ class Fetcher:
 
     def _refused(self, partition: Partition, error: ErrorCode, data: PartitionData) -> None:
         if error is ErrorCode.OFFSET_OUT_OF_RANGE and data.log_start_offset > partition.log.end_offset:
+            self._runtime.reached.add(Situation.BEHIND_LOG_START)
             partition.log.restart_at(data.log_start_offset)  # the leader has deleted everything that is missing here
             self._changed[partition.topic_id, partition.index] = None
             return

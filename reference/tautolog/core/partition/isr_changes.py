@@ -31,6 +31,7 @@ from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Durable, Outcome
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime import Runtime
+from tautolog.core.situations import Situation
 from tautolog.core.topic_partition import TopicIdPartition, TopicPartition
 
 ALTER_PARTITION: Final = api_keys.ALTER_PARTITION, (3, 3)
@@ -71,6 +72,7 @@ class IsrChanges:
             if state is not None and state.proposal is None:
                 lagging = list(state.lagging(partition.log.end_offset, now_ms, lag_ms))
                 if lagging:
+                    self._runtime.reached.add(Situation.LAGGING_FOLLOWER)
                     self._propose(partition, [node for node in state.isr if node not in lagging])
 
     def reload(self) -> None:

@@ -33,6 +33,7 @@ from tautolog.core.partition.replication import Replication
 from tautolog.core.partition.turns import Turns
 from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.core.runtime import Runtime
+from tautolog.core.situations import Situation
 from tautolog.core.slices import ENTRY, FILE, RECORD, Job, Work
 from tautolog.core.steps import Steps, finish
 from tautolog.core.timers import Action
@@ -221,6 +222,7 @@ class Replicas:
             why = f"its log ends at offset {log.end_offset}, but this leader has written up to {end_offset}"
         log.abandon()
         if OPENING not in self.set_aside.get(key, ()):
+            runtime.reached.add(Situation.UNOPENED_LOG)
             self.set_aside[key] = {OPENING}
             runtime.report("error", f"{topic.name}-{index} cannot be opened and is set aside: {why}")
         if key not in self._retried:

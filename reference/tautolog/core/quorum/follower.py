@@ -32,6 +32,7 @@ from tautolog.core.quorum.member import TOPIC, Member
 from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
 from tautolog.core.quorum.state import NOBODY
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.situations import Situation
 from tautolog.core.timers import Action, Timer
 
 FETCH: Final = api_keys.FETCH, (17, 18)
@@ -245,6 +246,7 @@ class Follower:
                 f"the leader of epoch {member.epoch} lacks metadata from offset {end_offset} on, "
                 f"though everything below {member.high_watermark} is committed"
             )
+        self._runtime.reached.add(Situation.METADATA_TRUNCATION)
         member.log.truncate(end_offset)
 
     def _failed(self, node_id: int, failure: Failure) -> None:
@@ -329,6 +331,7 @@ class Follower:
             self._runtime.after(self._member.timing.request_timeout_ms, self._retry)
 
     def _installed(self, content: Snapshot) -> None:
+        self._runtime.reached.add(Situation.FETCHED_SNAPSHOT)
         self._member.restored(content)
         self._retry()
 

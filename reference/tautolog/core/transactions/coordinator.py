@@ -30,6 +30,7 @@ from tautolog.core.producer_ids import ProducerIds
 from tautolog.core.protections import Protection
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.runtime import Runtime
+from tautolog.core.situations import Situation
 from tautolog.core.slices import ENTRY, RECORD, Job, Work
 from tautolog.core.timers import Timer
 from tautolog.core.topic_partition import TopicPartition
@@ -113,6 +114,7 @@ class TransactionCoordinator:
                 continue
             self._remember(name, transaction)
             if transaction.state in DECIDED:
+                self._runtime.reached.add(Situation.INHERITED_DECISION)
                 self._write_markers(transaction)
             if transaction.state in (State.ONGOING, *DECIDED):
                 yield _WRITE  # so that not all of them end in the same later step
@@ -317,6 +319,7 @@ class TransactionCoordinator:
 
     def _time_out(self, transaction: Transaction) -> None:
         if self.transactions.get(transaction.transactional_id) is transaction:
+            self._runtime.reached.add(Situation.TRANSACTION_TIMEOUT)
             name, timeout_ms = transaction.transactional_id, transaction.timeout_ms
             self._runtime.report("info", f"transaction {name} is aborted: it is open for more than {timeout_ms} ms")
             self._fence(transaction)

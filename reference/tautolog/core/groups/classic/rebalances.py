@@ -182,6 +182,7 @@ class Rebalances:
         if member.session_deadline_ms > self._runtime.now.monotonic_ms:
             self.expect(group, member, member.session_deadline_ms - self._runtime.now.monotonic_ms)
         elif not member.excused():
+            self._runtime.reached.add(Situation.EXPIRED_SESSION)
             self.remove(group, member)
             self._after_removal(group)
 
