@@ -6,8 +6,8 @@ number, followed by padding.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, TypeAlias
 
 import attrs
 
@@ -31,6 +31,14 @@ SETTLED_MS: Final = 3000
 """How long the last reader waits for more committed records."""
 
 
+FILLER: Final = -1
+"""The number of all records that are not in the history, because compaction or retention may remove them."""
+
+
+Contents: TypeAlias = dict[TopicPartition, dict[int, int]]
+"""Partition -> offset -> value."""
+
+
 def key_of(topic: str, partition: int) -> str:
     """The name of a partition in the history."""
     return f"{topic}-{partition}"
@@ -38,7 +46,7 @@ def key_of(topic: str, partition: int) -> str:
 
 def value_of(record: Consumed) -> int:
     """The unique number of a record."""
-    return int((record.value or b"-1").split(b" ", 1)[0])
+    return FILLER if not record.value else int(record.value.split(b" ", 1)[0])
 
 
 class SharedState:
@@ -48,12 +56,20 @@ class SharedState:
         self.recorder = recorder
         self.topics = topics
         """The topics of the workload and their numbers of partitions."""
+        self.unique_keys = False
+        """Whether each record of the history has its own key, so that compaction keeps it."""
+        self.filled: list[TopicPartition] = []
+        """The partitions that also get filler records."""
+        self.restarted = False
+        """Whether all brokers have started again after the workload."""
         self.quiet = False
         """Whether the workload has ended. Then no new records are sent."""
         self.committed: dict[tuple[str, TopicPartition], int] = {}
         """(group, partition) -> the last offset whose commit was acknowledged."""
         self.ends: dict[TopicPartition, int] = {}
         """The end offset of each partition, from the final read."""
+        self.read: Contents = {}
+        """The records of the final read."""
         self.copies: dict[int, tuple[str, int]] = {}
         """Value of a copy -> the partition and the offset of the copied record."""
         self.accepted: set[tuple[int, int]] = set()
@@ -62,6 +78,16 @@ class SharedState:
     def partitions(self) -> list[TopicPartition]:
         """All partitions of the workload."""
         return [(topic, number) for topic, count in self.topics.items() for number in range(count)]
+
+    def key_for(self, value: int, *, keyed: bool = False) -> bytes | None:
+        """The key of a record of the history."""
+        return b"only %d" % value if self.unique_keys else b"%d" % (value % 7) if keyed else None
+
+    def send_filler(self, client: Producer, stream: Stream) -> int:
+        """Send a value or a tombstone for one of a few keys. Return the ticket."""
+        topic, partition = stream.pick(self.filled)
+        value = None if stream.happens(250_000) else b"%d %d" % (FILLER, stream.below(1_000_000))
+        return client.send(client.now, topic, value, key=b"%d" % stream.below(4), partition=partition)
 
 
 class Application:
@@ -93,6 +119,10 @@ class Application:
     def next_wake(self) -> int | None:
         """The time of the next timer, or None."""
         return self.client.next_wake()
+
+    def unfinished(self) -> list[str]:
+        """What the application still has to do after the last restart of the brokers. A run of `swarm` waits for it."""
+        return []
 
     def _begin(self) -> None:
         """Start the application. Called by `start`."""
@@ -165,12 +195,17 @@ class SendingApplication(Application):
         for _ in range(stream.between(1, self.habits.most_sends)):
             topic, partition = first if stream.happens(700_000) else stream.pick(partitions)
             chosen.append((topic, partition, shared.recorder.new_value()))
+        self._send_all(process, chosen)
+
+    def _send_all(self, process: int, chosen: Sequence[tuple[str, int, int]]) -> None:
+        """Send values to their topics and partitions, as one operation."""
+        shared, stream = self.shared, self.stream
         sending = _Sending(process, [(key_of(topic, partition), value) for topic, partition, value in chosen])
         shared.recorder.invoke(process, "send", [["send", key, value] for key, value in sending.sends])
         self.open += 1
         for number, (topic, partition, value) in enumerate(chosen):
             padding = b"." * stream.below(self.habits.most_padding + 1)
-            key = b"%d" % (value % 7) if self.habits.keyed else None
+            key = shared.key_for(value, keyed=self.habits.keyed)
             ticket = self.client.send(self.client.now, topic, b"%d %b" % (value, padding), key=key, partition=partition)
             self._tickets[ticket] = (sending, number)
 
@@ -270,6 +305,7 @@ class ReadingApplication(Application):
 
     def _record(self, records: list[Consumed]) -> None:
         self._read_some = bool(records)
+        records = [record for record in records if value_of(record) != FILLER]
         if not records:
             return
         read: dict[str, list[list[int]]] = {}
@@ -293,12 +329,24 @@ class ReadingApplication(Application):
 class FinalReader(ReadingApplication):
     """Reads all records again from the beginning, after the workload has ended.
 
-    A leader that has just started may not know yet that its last records are committed. So the reader waits at the end.
+    A leader that has just started may not know yet that its last records are committed. So the reader waits at the end, unless
+    it is told the `ends`. A reader that comes after another one must find the `earlier` records, and no others among them.
     """
 
-    def __init__(self, client: Consumer, shared: SharedState, stream: Stream, owner: str) -> None:
+    def __init__(
+        self,
+        client: Consumer,
+        shared: SharedState,
+        stream: Stream,
+        owner: str,
+        ends: Mapping[TopicPartition, int] | None = None,
+        earlier: Contents | None = None,
+    ) -> None:
         super().__init__(client, shared, stream, owner, ReadingHabits(20, 60, 500, "none", 0, 0, 0))
         self.done = False
+        self._ends = ends
+        self._earlier = earlier
+        self._read: Contents = {partition: {} for partition in shared.partitions()}
         self._copied: list[tuple[str, int]] = []
         self._ended_ms = -1
 
@@ -314,32 +362,50 @@ class FinalReader(ReadingApplication):
 
     def _look(self) -> None:
         super()._look()
-        if self.done:
+        if self.done or not self._at_end():
             return
-        now_ms = self.client.now.monotonic_ms
-        positions = self.client.positions.values()
-        if not all(0 <= position.high_watermark <= position.next_offset for position in positions):
+        self.done = True
+        shared = self.shared
+        shared.ends = {partition: position.next_offset for partition, position in self.client.positions.items()}
+        shared.read = self._read
+        ends = {key_of(*partition): end for partition, end in shared.ends.items()}
+        shared.recorder.note("cluster", "final-read", {"process": self.process, "ends": ends})
+        if self._copied and self._earlier is None:
+            process = shared.recorder.new_process(self.owner)
+            for copied in self._copied:  # a record is processed if its copy is visible
+                shared.recorder.whole(process, "ok", "process", copied, group=COPIERS)
+
+    def _at_end(self) -> bool:
+        positions, now_ms = self.client.positions, self.client.now.monotonic_ms
+        if self._ends is not None:
+            return all(positions[partition].next_offset >= end for partition, end in self._ends.items())
+        if not all(0 <= position.high_watermark <= position.next_offset for position in positions.values()):
             self._ended_ms = -1
         elif self._ended_ms < 0:
             self._ended_ms = now_ms
-        elif now_ms - self._ended_ms >= SETTLED_MS:
-            self.done = True
-            self.shared.ends = {
-                partition: position.next_offset for partition, position in self.client.positions.items()
-            }
-            ends = {key_of(*partition): end for partition, end in self.shared.ends.items()}
-            self.shared.recorder.note("cluster", "final-read", {"process": self.process, "ends": ends})
+        return self._ended_ms >= 0 and now_ms - self._ended_ms >= SETTLED_MS
 
-            process = self.shared.recorder.new_process(self.owner) if self._copied else -1
-            for copied in self._copied:  # a record is processed if its copy is visible
-                self.shared.recorder.whole(process, "ok", "process", copied, group=COPIERS)
+    def differences(self) -> list[str]:
+        """The offsets at which this reader has found another record than the one before it."""
+        found = []
+        for partition, before in (self._earlier or {}).items():
+            now = self._read[partition]
+            offsets = sorted(offset for offset in {*before, *now} if offset <= max(before, default=-1))
+            found += [
+                f"{key_of(*partition)} has {now.get(offset)} at offset {offset}, but the last leader had {before.get(offset)}"
+                for offset in offsets
+                if now.get(offset) != before.get(offset)
+            ]
+        return found
 
     def _record(self, records: list[Consumed]) -> None:
         super()._record(records)
         for record in records:
-            copied = self.shared.copies.get(value_of(record))
-            if copied is not None:
-                self._copied.append(copied)
+            value = value_of(record)
+            if value != FILLER:
+                self._read[record.topic, record.partition][record.offset] = value
+            if value in self.shared.copies:
+                self._copied.append(self.shared.copies[value])
 
 
 class MemberApplication(ReadingApplication):

@@ -1,6 +1,6 @@
 """Runs the plan of a campaign again. Has the plans that show known bugs.
 
-The `workload` of such a plan names the profile, the number of brokers, the clients and the duration. Its `settings` are `fsync`,
+The `workload` of such a plan names the profile, the number of brokers, the clients and the duration, and for `swarm` the features. Its `settings` are `fsync`,
 the random decisions that are `constant`, and the version of Tautolog that made the plan. They can also have `configs`, which replace configs
 of the brokers, `models`: the steps of the brokers must be steps of these models, and `members`: consumer options of members of a group.
 `checksums` do not change the run. They show which entry of a saved plan was edited.
@@ -17,19 +17,20 @@ import attrs
 from tautolog import __version__
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Result, Run
+from tautolog.campaign.swarm.features import Feature, Mix, draw_mix
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.protections import Protection
 from tautolog.drawing.watching import Watch
 from tautolog.net.node import Fsync
-from tautolog.sim.choices import Constant, Seeded
+from tautolog.sim.choices import Choices, Constant, Seeded
 from tautolog.sim.plan import Plan, PlanError, read
 from tautolog.sim.shrinking import STREAMS
 
 KNOWN_BUGS: Final = Path(__file__).with_name("known_bugs")
 """The folder with the plans of known bugs. The name of each file is the protection that the plan switches off."""
 SETTINGS: Final = ("fsync", "constant", "tautolog", "configs", "models", "members", "checksums")
-WORKLOAD: Final = ("profile", "brokers", "seconds", "clients")
+WORKLOAD: Final = ("profile", "brokers", "seconds", "clients", "features")
 MOST_BROKERS: Final = 99
 MODELS: Final = ("quorum", "replication-elr", "groups")
 """The models that a plan can name."""
@@ -82,8 +83,9 @@ def run_plan(plan: Plan, watch: Watch | None = None) -> Result:
     if not isinstance(work.get("clients"), list) or any(type(name) is not str for name in work["clients"]):
         raise PlanError("has a workload without a list of 'clients'")
     profile = attrs.evolve(PROFILES[work["profile"]], brokers=work["brokers"], seconds=work["seconds"])
+    choices = Constant(Seeded(plan.seed), constant)
     run = Run(
-        Constant(Seeded(plan.seed), constant),
+        choices,
         profile,
         Fsync(fsync),
         seed=plan.seed,
@@ -93,6 +95,7 @@ def run_plan(plan: Plan, watch: Watch | None = None) -> Result:
         configs=configs,
         models=models,
         members=members,
+        mix=_mix(plan, choices),
         make_broker=Broker if watch is None else watch.make_broker,
     )
     if watch is not None:
@@ -101,6 +104,23 @@ def run_plan(plan: Plan, watch: Watch | None = None) -> Result:
     settings = {**plan.settings, "tautolog": __version__}
     ran = attrs.evolve(plan, faults=result.plan.faults, settings=settings, digest=result.digest)
     return attrs.evolve(result, plan=ran.with_checksums())
+
+
+def _mix(plan: Plan, choices: Choices) -> Mix | None:
+    work = plan.workload
+    features = work.get("features")
+    if not PROFILES[work["profile"]].swarm:
+        if features is not None:
+            raise PlanError(f"has 'features', but the profile {work['profile']} has none")
+        return None
+    if not isinstance(features, list) or any(name not in list(Feature) for name in features):
+        raise PlanError(f"has a workload with wrong 'features': {features}; there are {', '.join(Feature)}")
+    if plan.settings.get("members") or plan.settings.get("models"):
+        raise PlanError("has 'members' or 'models', but the profile swarm has none")
+    fsync = Fsync(plan.settings["fsync"])
+    return draw_mix(
+        choices, fsync, features=list(map(Feature, features)), brokers=work["brokers"], seconds=work["seconds"]
+    )
 
 
 def _is_member(options: Any) -> bool:

@@ -56,6 +56,8 @@ class Profile:
     """Whether the traces of the models can describe the runs."""
     victims: str = ""
     """Faults strike only clients whose names begin with this text."""
+    swarm: bool = False
+    """Whether each seed draws its brokers, features, settings and faults (`tautolog.campaign.swarm`). Then the fields above do not apply."""
 
 
 _ALL = NETWORK + PROCESS + CLIENT + DISK + CLOCK
@@ -65,6 +67,12 @@ PROFILES: Final = {
     for profile in (
         Profile(
             "default", "all faults that a broker must survive; each seed mixes them differently", _ALL, POWER + SYNC
+        ),
+        Profile(
+            "swarm",
+            "each seed draws its own brokers, features, settings and faults; this profile finds the most bugs",
+            traceable=False,
+            swarm=True,
         ),
         Profile("calm", "no faults"),
         Profile("network", "slow, lossy, blocked and reset connections", NETWORK),

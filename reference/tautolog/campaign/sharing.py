@@ -59,18 +59,19 @@ def unfinished(brokers: Sequence[Broker], shared: SharedState) -> list[str]:
         index: found.in_flight
         for broker in brokers
         if TOPIC in broker.image.topics
-        for index in range(TOPICS[TOPIC])
+        for index in range(shared.topics[TOPIC])
         if (found := broker.share_fetches.leader.get(Key(GROUP, broker.image.topics[TOPIC].topic_id, index)))
     }
     waiting = []
-    for (_, index), end in shared.ends.items():
+    for index in range(shared.topics[TOPIC]) if shared.ends else ():
+        end = shared.ends[TOPIC, index]
         name, records = f"{GROUP} at {key_of(TOPIC, index)}", led.get(index)
         start = 0 if records is None else records.start_offset
         if start < end:
             waiting.append(f"{name}: at {start} of {end}")
         elif records is not None and records.limits.dead_letters:
             finished = shared.accepted.union(*map(_dead_letters, brokers))
-            lost = [offset for offset in range(end) if (index, offset) not in finished]
+            lost = [offset for offset in shared.read.get((TOPIC, index), ()) if (index, offset) not in finished]
             waiting += [f"{name}: offset {offset} is not accepted and has no dead letter" for offset in lost]
     return waiting
 

@@ -54,7 +54,8 @@ class _Transaction:
         """Send some of the values."""
         for number in range(first, last):
             (topic, partition), value = self.sends[number]
-            ticket = self.client.send(self.client.now, topic, b"%d " % value, partition=partition)
+            key = self.shared.key_for(value)
+            ticket = self.client.send(self.client.now, topic, b"%d " % value, key=key, partition=partition)
             self.offsets[ticket] = -1
 
     def ended(self, outcome: str, owner: str) -> None:
@@ -112,6 +113,8 @@ class TransactionApplication(Application):
         self._transaction.begin([(stream.pick(partitions), shared.recorder.new_value()) for _ in range(count)])
         early = stream.between(0, count)
         self._transaction.send(0, early)
+        for _ in range(stream.below(3) if shared.filled else 0):
+            shared.send_filler(self.client, stream)
         pause_ms = stream.below(habits.slow_most_ms) if stream.happens(habits.slow_ppm) else stream.below(20)
         self.client.after(pause_ms, lambda: self._finish(early))
 

@@ -1,4 +1,4 @@
-"""Creates the clients and the brokers of a run. Each seed has a different mix of clients and settings.
+"""Chooses the clients and the brokers of a profile with a fixed workload. Each seed has a different mix of clients and settings.
 
 The clients are: producers (idempotent, or without retries), consumers with assigned partitions, groups with all assignors and all
 ways to commit, and an admin client that changes topics and configs. Some clients support only older protocol versions.
@@ -6,7 +6,7 @@ ways to commit, and an admin client that changes topics and configs. Some client
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -15,7 +15,6 @@ from tautolog.campaign.applications import (
     COPIERS,
     AdminApplication,
     Application,
-    FinalReader,
     MemberApplication,
     ReadingApplication,
     ReadingHabits,
@@ -23,12 +22,13 @@ from tautolog.campaign.applications import (
     SendingHabits,
     SharedState,
 )
+from tautolog.campaign.faults import draw_plan
+from tautolog.campaign.participants import Make, Participants
 from tautolog.campaign.profiles import Profile
 from tautolog.campaign.transactional import CopyingApplication, TransactionApplication, TransactionHabits
 from tautolog.core.broker import Broker
 from tautolog.core.messages import api_keys
 from tautolog.net.node import Fsync
-from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.link import SPOKEN
@@ -37,6 +37,7 @@ from tautolog.sim.clients.producer import Producer
 from tautolog.sim.clients.share_consumer import ShareConsumer
 from tautolog.sim.clients.transactions import TransactionalProducer
 from tautolog.sim.cluster import Cluster
+from tautolog.sim.faults import Fault
 from tautolog.sim.world import World
 
 _REQUESTS: Final = (
@@ -71,8 +72,6 @@ _TRANSACTIONAL_REQUESTS: Final = (
     api_keys.TXN_OFFSET_COMMIT,
 )
 
-Make = Callable[[ClientProcess], Any]
-
 _SHORT_SESSIONS = {
     "min.session.timeout.ms": "1000",
     "session.timeout.ms": "5000",
@@ -82,7 +81,7 @@ _SHORT_SESSIONS = {
 """In a group of KIP-848 or KIP-1071, the broker chooses the session timeout. Its default is longer than a run."""
 
 
-class Participants:
+class Workload(Participants):
     """The processes of one run. `make_broker` creates the node of a broker. Tests can pass a broker with a defect.
 
     `configs` replace the brokers' configs that the seed chooses. `members` names members of the first group that every seed has, each
@@ -99,30 +98,17 @@ class Participants:
         configs: Mapping[str, str] | None = None,
         members: Mapping[str, Mapping[str, Any]] | None = None,
     ) -> None:
-        self.world = world
-        self.shared = shared
         self.profile = profile
+        self._fsync = fsync
         self._stream = world.choices.stream("workload")
         self._least_ms, self._most_ms = 200 * profile.slowdown, 1000 * profile.slowdown
         """The shortest and the longest pause of the clients of a small workload."""
         frequent = maintenance.BROKER_SETTINGS if profile.maintenance else {}
-        self.settings = {**self._broker_settings(), **frequent, **(configs or {})}
-        cluster = Cluster(world, profile.brokers, self.settings, fsync, make_broker)
-        self.bootstrap = cluster.bootstrap
-        self.brokers = cluster.brokers
-        self.senders: list[ClientProcess] = []
-        self.members: list[ClientProcess] = []
-        self.share_members: list[ClientProcess] = []
-        self.others: list[ClientProcess] = []
-        self._wanted: Collection[str] | None = None
+        settings = {**self._broker_settings(), **frequent, **(configs or {})}
+        super().__init__(Cluster(world, profile.brokers, settings, fsync, make_broker), shared, settings)
         self._fixed = members or {}
         self._version = 2
         """The version of the transaction protocol that all clients use."""
-
-    @property
-    def clients(self) -> list[ClientProcess]:
-        """Every client process of the workload."""
-        return self.senders + self.members + self.share_members + self.others
 
     def _broker_settings(self) -> dict[str, str]:
         stream = self._stream
@@ -152,46 +138,45 @@ class Participants:
 
     # clients
 
-    def populate(self, wanted: Collection[str] | None = None) -> None:
-        """Choose the clients, and add their processes without starting them. `wanted` names those that are needed."""
+    def populate(self) -> None:
+        """Choose the clients, and add their processes without starting them."""
         stream = self._stream
-        self._wanted = wanted
         if self.profile.maintenance:
             operator = partial(maintenance.OperatorApplication, brokers=len(self.brokers))
-            self._add(self.others, "operator", self._plain(Admin, operator))
-            self._add(self.others, "updater", self._plain(Producer, maintenance.UpdatingApplication))
+            self.add(self.others, "operator", self._plain(Admin, operator))
+            self.add(self.others, "updater", self._plain(Producer, maintenance.UpdatingApplication))
         if self.profile.transactions:
             self._populate_transactions()
             return
         if self.profile.group_protocol == "share":
-            self._add(self.senders, "producer-1", self._sender(0))
+            self.add(self.senders, "producer-1", self._sender(0))
             for number in range(stream.between(3, 4)):
-                self._add(self.share_members, f"worker-{number + 1}", self._share_member())
+                self.add(self.share_members, f"worker-{number + 1}", self._share_member())
             return
         if self.profile.small:
-            self._add(self.senders, "producer-1", self._sender(0))
+            self.add(self.senders, "producer-1", self._sender(0))
             self._group("group-1")
             return
         for number in range(stream.between(1, 3)):
-            self._add(self.senders, f"producer-{number + 1}", self._sender(number))
+            self.add(self.senders, f"producer-{number + 1}", self._sender(number))
         for number in range(stream.below(3)):
-            self._add(self.others, f"reader-{number + 1}", self._reader())
+            self.add(self.others, f"reader-{number + 1}", self._reader())
         for number in range(stream.between(1, 2)):
             self._group(f"group-{number + 1}")
         if stream.happens(600_000):
-            self._add(self.others, "admin-1", self._plain(Admin, AdminApplication))
+            self.add(self.others, "admin-1", self._plain(Admin, AdminApplication))
 
     def _populate_transactions(self) -> None:
         """Choose clients with transactions. Some of them have the same transactional id, so they replace each other."""
         stream = self._stream
         self._version = stream.pick([1, 2, 2, 2])
-        self._add(self.senders, "producer-1", self._sender(0))
+        self.add(self.senders, "producer-1", self._sender(0))
         for number in range(stream.between(1, 3)):
-            self._add(self.senders, f"transactions-{number + 1}", self._transactions(f"id-{stream.between(1, 2)}"))
+            self.add(self.senders, f"transactions-{number + 1}", self._transactions(f"id-{stream.between(1, 2)}"))
         for number in range(stream.between(1, 2)):
-            self._add(self.members, f"copier-{number + 1}", self._copier())
+            self.add(self.members, f"copier-{number + 1}", self._copier())
         if stream.happens(500_000):
-            self._add(self.others, "reader-1", self._reader())
+            self.add(self.others, "reader-1", self._reader())
 
     def _transactional(self) -> dict[str, Any]:
         stream = self._stream
@@ -212,14 +197,8 @@ class Participants:
             slow_ppm=self._stream.pick([0, 30_000, 100_000]),
         )
 
-        def make(process: ClientProcess) -> Application:
-            own = self._app_stream(process)
-            client = TransactionalProducer(
-                own, bootstrap=self.bootstrap, client_id=process.host, transactional_id=transactional_id, **options
-            )
-            return TransactionApplication(client, self.shared, own, process.host, habits)
-
-        return make
+        application = partial(TransactionApplication, habits=habits)
+        return self.client(TransactionalProducer, application, transactional_id=transactional_id, **options)
 
     def _copier(self) -> Make:
         stream = self._stream
@@ -229,11 +208,10 @@ class Participants:
         producing = self._transactional()
 
         def make(process: ClientProcess) -> Application:
-            own = self._app_stream(process)
-            consumer = Consumer(
-                own,
-                bootstrap=self.bootstrap,
-                client_id=process.host,
+            own = self.own_stream(process)
+            consumer = self.connect(
+                Consumer,
+                process,
                 group_id=COPIERS,
                 session_timeout_ms=session_ms,
                 heartbeat_interval_ms=session_ms // 3,
@@ -241,19 +219,10 @@ class Participants:
                 auto_offset_reset="earliest",
                 **options,
             )
-            producer = TransactionalProducer(
-                own, bootstrap=self.bootstrap, client_id=process.host, transactional_id=process.host, **producing
-            )
+            producer = self.connect(TransactionalProducer, process, transactional_id=process.host, **producing)
             return CopyingApplication(consumer, producer, self.shared, own, process.host, habits)
 
         return make
-
-    def _add(self, clients: list[ClientProcess], host: str, make: Make) -> None:
-        if self._wanted is None or host in self._wanted:
-            clients.append(self.world.add_client(host, make))
-
-    def _app_stream(self, process: ClientProcess) -> Stream:
-        return self.world.choices.stream(f"{process.host}/{process.runs}")
 
     def _speaks(self) -> dict[int, tuple[int, int]]:
         """Choose the supported versions of a client. Most clients support all versions, and some only older ones."""
@@ -288,13 +257,7 @@ class Participants:
             most_padding=stream.pick([0, 60, 900]),
             keyed=stream.happens(500_000),
         )
-
-        def make(process: ClientProcess) -> Application:
-            own = self._app_stream(process)
-            client = Producer(own, bootstrap=self.bootstrap, client_id=process.host, **options)
-            return SendingApplication(client, self.shared, own, process.host, habits)
-
-        return make
+        return self.client(Producer, partial(SendingApplication, habits=habits), **options)
 
     def _consumer_options(self) -> dict[str, Any]:
         stream = self._stream
@@ -313,15 +276,9 @@ class Participants:
     def _reader(self) -> Make:
         options = self._consumer_options()
         habits = self._reading_habits("none")
-
-        def make(process: ClientProcess) -> Application:
-            own = self._app_stream(process)
-            client = Consumer(
-                own, bootstrap=self.bootstrap, client_id=process.host, auto_offset_reset="earliest", **options
-            )
-            return ReadingApplication(client, self.shared, own, process.host, habits)
-
-        return make
+        return self.client(
+            Consumer, partial(ReadingApplication, habits=habits), auto_offset_reset="earliest", **options
+        )
 
     def _reading_habits(self, commits: str) -> ReadingHabits:
         stream = self._stream
@@ -365,17 +322,17 @@ class Participants:
             if protocol != "classic":
                 own |= {"group_protocol": protocol, "speaks": {}, "heartbeat_interval_ms": 1000}
             make = self._member(own, commits)
-            self._add(self.members, name, make)
+            self.add(self.members, name, make)
 
     def _member(self, options: Mapping[str, Any], commits: str) -> Make:
         habits = self._reading_habits(commits)
 
         def make(process: ClientProcess) -> Application:
-            own = self._app_stream(process)
+            own = self.own_stream(process)
             chosen = dict(options)
             if self.profile.group_protocol == "mixed":
                 chosen["group_protocol"] = own.pick(["classic", "consumer"])
-            client = Consumer(own, bootstrap=self.bootstrap, client_id=process.host, **chosen)
+            client = self.connect(Consumer, process, **chosen)
             return MemberApplication(client, self.shared, own, process.host, habits)
 
         return make
@@ -388,39 +345,24 @@ class Participants:
             "strict": self._stream.happens(500_000),
             "request_timeout_ms": self._stream.between(2000, 6000),
         }
-
-        def make(process: ClientProcess) -> Application:
-            own = self._app_stream(process)
-            client = ShareConsumer(own, bootstrap=self.bootstrap, client_id=process.host, **options)
-            return sharing.SharingApplication(client, self.shared, own, process.host, int(self.settings[sharing.LIMIT]))
-
-        return make
+        application = partial(sharing.SharingApplication, limit=int(self.settings[sharing.LIMIT]))
+        return self.client(ShareConsumer, application, **options)
 
     def _plain(self, kind: type[Admin | Producer], application: Callable[..., Application]) -> Make:
-        def make(process: ClientProcess) -> Application:
-            own = self._app_stream(process)
-            client = kind(own, bootstrap=self.bootstrap, client_id=process.host, request_timeout_ms=3000)
-            return application(client, self.shared, own, process.host)
+        return self.client(kind, application, request_timeout_ms=3000)
 
-        return make
+    def faults(self, after_ms: int) -> list[Fault]:
+        """Choose the faults of these processes."""
+        brokers = [broker.name for broker in self.brokers]
+        clients = [one.host for one in self.clients if one.host.startswith(self.profile.victims)]
+        stream = self.world.choices.stream("faults")
+        return draw_plan(stream, self.profile, self._fsync, brokers, clients, after_ms=after_ms)
 
-    def final_reader(self) -> ClientProcess:
-        """Add the process that reads all records again at the end."""
+    def groups(self) -> dict[str, Mapping[str, str]]:
+        """Choose the configs of the share group."""
+        return {sharing.GROUP: sharing.group_configs(self._stream)} if self.profile.group_protocol == "share" else {}
 
-        def make(process: ClientProcess) -> Application:
-            own = self._app_stream(process)
-            client = Consumer(
-                own,
-                bootstrap=self.bootstrap,
-                client_id=process.host,
-                auto_offset_reset="earliest",
-                committed_only=self.profile.transactions,
-            )
-            return FinalReader(client, self.shared, own, process.host)
-
-        return self.world.add_client("final-reader", make)
-
-    def topic_configs(self) -> dict[str, str]:
+    def topics(self) -> dict[str, tuple[int, Mapping[str, str]]]:
         """Choose the configs of the workload's topics: small segments, dense indexes, or defaults."""
         stream = self._stream
         configs = {}
@@ -432,4 +374,4 @@ class Participants:
             configs["message.timestamp.type"] = "LogAppendTime"
         if self.profile.transactions:  # a broker whose clock is an hour late must not refuse the copies for ever
             configs["message.timestamp.after.max.ms"] = str(2**63 - 1)
-        return configs
+        return {topic: (partitions, configs) for topic, partitions in self.shared.topics.items()}

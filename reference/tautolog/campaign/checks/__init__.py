@@ -1,0 +1,25 @@
+"""Checks that look into the brokers while they run. They report the wrong step itself, long before a client could see its damage."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TypeAlias
+
+from tautolog.core.broker import Broker
+from tautolog.sim.disk import SimDisk
+
+Running: TypeAlias = Sequence[tuple[Broker, SimDisk]]
+"""The brokers that have a process, each with its disk."""
+
+
+class Check:
+    """One check for the whole cluster of a run. Its methods raise `BrokenInvariant`, and never change the run."""
+
+    def watch(self, broker: Broker, disk: SimDisk) -> None:
+        """Observe a new process of a broker. It has not started yet."""
+
+    def look(self, running: Running) -> None:
+        """Look at the cluster. Called between steps, every 100 simulated milliseconds."""
+
+    def finish(self, running: Running) -> None:
+        """Look at the cluster at the end of a run, when all brokers run and no work is left."""

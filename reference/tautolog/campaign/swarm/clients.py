@@ -1,0 +1,289 @@
+"""Chooses the topics and the clients of a seed of `swarm`, by its features.
+
+The history has the topics `orders` and `audit`. They lose no record of the history, also with compaction, because each such record has
+its own key. Filler records share a few keys. They go to `audit` and to `expiring`, and only the checks in the brokers see them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final
+
+from tautolog.campaign import sharing
+from tautolog.campaign.applications import (
+    COPIERS,
+    Application,
+    MemberApplication,
+    ReadingApplication,
+    ReadingHabits,
+    SendingApplication,
+    SendingHabits,
+    SharedState,
+)
+from tautolog.campaign.participants import Make, Participants
+from tautolog.campaign.swarm import settings
+from tautolog.campaign.swarm.faults import draw_faults
+from tautolog.campaign.swarm.features import Feature, Mix
+from tautolog.campaign.swarm.housekeeping import EXPIRING, FillingApplication, MovingApplication, TailingApplication
+from tautolog.campaign.swarm.operators import add_operators
+from tautolog.campaign.transactional import (
+    COPIED,
+    COPIES,
+    CopyingApplication,
+    TransactionApplication,
+    TransactionHabits,
+)
+from tautolog.core.broker import Broker
+from tautolog.sim.choices import Stream
+from tautolog.sim.clients.admin import Admin
+from tautolog.sim.clients.consumer import Consumer
+from tautolog.sim.clients.link import SPOKEN
+from tautolog.sim.clients.process import ClientProcess
+from tautolog.sim.clients.producer import Producer
+from tautolog.sim.clients.share_consumer import ShareConsumer
+from tautolog.sim.clients.transactions import TransactionalProducer
+from tautolog.sim.cluster import Cluster
+from tautolog.sim.faults import Fault
+from tautolog.sim.world import World
+
+_GROUPS: Final = {
+    Feature.CLASSIC_GROUP: "classic",
+    Feature.CONSUMER_GROUP: "consumer",
+    Feature.MIXED_GROUP: "mixed",
+    Feature.STREAMS_GROUP: "streams",
+}
+"""The features that add a group. It is named after its protocol."""
+
+
+def rules_of(mix: Mix) -> str:
+    """The rules of the checkers for a mix. They allow only what Kafka allows with these features."""
+    allowed = []
+    if Feature.GROUP_EXPIRY in mix:  # a group that has lost its offsets begins again
+        allowed += ["committed-offset-regression", "nonmonotonic-poll"]
+    if Feature.PRODUCER_EXPIRY in mix:  # a broker that has forgotten a producer takes its retry as a new batch
+        allowed += ["duplicate"]
+    rules = "simulated-transactions" if mix.transactions else "simulation"
+    return f"{rules},allow={'+'.join(allowed)}" if allowed else rules
+
+
+class Swarm(Participants):
+    """The processes of one seed. Each client has its own stream, so a plan with fewer clients keeps the habits of the others."""
+
+    def __init__(self, world: World, shared: SharedState, mix: Mix, make_broker: Callable[..., Broker]) -> None:
+        super().__init__(Cluster(world, mix.brokers, mix.settings, mix.fsync, make_broker), shared, mix.settings)
+        self.mix = mix
+        self._timeout_ms = mix.timeout_ms
+        self._transaction_version = self._stream("transaction version").pick([2, 2, 1])
+        assignors = [["range"], ["roundrobin"], ["cooperative-sticky"], ["roundrobin", "range"]]
+        self._assignors = self._stream("assignors").pick(assignors)
+        self._replacements: dict[str, tuple[list[ClientProcess], Make]] = {}
+        shared.topics = {COPIED: self._stream(COPIED).pick([2, 2, 1, 3]), COPIES: 1}
+        shared.unique_keys = Feature.COMPACTION in mix
+        shared.filled = [(COPIES, 0)] * (Feature.COMPACTION in mix) + [(EXPIRING, 0)] * (Feature.RETENTION in mix)
+
+    def _stream(self, name: str) -> Stream:
+        return self.world.choices.stream(f"workload/{name}")
+
+    def topics(self) -> dict[str, tuple[int, Mapping[str, str]]]:
+        """Choose the topics, each with its number of partitions and its configs."""
+        draw = partial(settings.topic_configs, self.world.choices, self.mix)
+        kept = draw(expiring=False)
+        expiring = {EXPIRING: (1, draw(expiring=True))} if Feature.RETENTION in self.mix else {}
+        return {**{topic: (partitions, kept) for topic, partitions in self.shared.topics.items()}, **expiring}
+
+    def groups(self) -> dict[str, Mapping[str, str]]:
+        """Choose the configs of the share group."""
+        if Feature.SHARE_GROUP not in self.mix:
+            return {}
+        isolation = {"share.isolation.level": "read_committed"} if self.mix.transactions else {}
+        return {sharing.GROUP: sharing.group_configs(self._stream(sharing.GROUP)) | isolation}
+
+    def faults(self, after_ms: int) -> list[Fault]:
+        """Choose the faults of these processes."""
+        brokers, clients = [one.name for one in self.brokers], [one.host for one in self.clients]
+        return draw_faults(self.world.choices.stream("faults"), self.mix, brokers, clients, after_ms=after_ms)
+
+    def populate(self) -> None:
+        """Choose the clients, and add their processes without starting them."""
+        mix, timeout = self.mix, self._timeout_ms
+        self._several(self.senders, "producer", [1, 1, 2], self._sender)
+        if Feature.TRANSACTIONS in mix:
+            self._several(self.senders, "transactions", [2, 1, 2, 3], self._transactions)
+        if Feature.COPYING in mix:
+            self._several(self.members, "copier", [1, 2], self._copier)
+        for feature, protocol in _GROUPS.items():
+            if feature in mix:
+                self._several(self.members, protocol, [2, 2, 3], partial(self._member, protocol))
+        if Feature.SHARE_GROUP in mix:
+            self._several(self.share_members, "worker", [2, 3], self._share_member)
+        if Feature.READER in mix:
+            self._several(self.others, "reader", [1], self._reader)
+        if self.shared.filled:
+            filling = partial(FillingApplication, pause_ms=timeout // 3)
+            self.add(self.others, "filler", self.client(Producer, filling, **self._producing(self._stream("filler"))))
+        if Feature.RETENTION in mix and self._stream("tailer").below(2):
+            tailing = partial(TailingApplication, pause_ms=2 * timeout)
+            self.add(self.others, "tailer", self.client(Consumer, tailing, **self._consuming(self._stream("tailer"))))
+        if Feature.REASSIGNMENT in mix or Feature.RETENTION in mix:
+            moving = partial(MovingApplication, mix=mix)
+            self.add(self.others, "mover", self.client(Admin, moving, request_timeout_ms=3 * timeout))
+        add_operators(self, mix)
+
+    def _several(self, role: list[ClientProcess], kind: str, counts: list[int], choose: Callable[[str], Make]) -> None:
+        for number in range(1, self._stream(kind).pick(counts) + 1):
+            name = f"{kind}-{number}"
+            make = choose(name)
+            self.add(role, name, make)
+            if role is self.members or role is self.share_members:
+                self._replacements[name] = role, make
+
+    def replace(self, dead: str) -> None:
+        """Start a process on a new machine for a dead member, if its group has no other one."""
+        kind = dead.rpartition("-")[0]
+        if dead in self._replacements:
+            role, make = self._replacements[dead]
+            if not any(one.node is not None and one.host.startswith(f"{kind}-") for one in role):
+                role.append(self.world.add_client(f"{kind}-replacement", make))
+                role[-1].start()
+
+    # options of clients
+
+    def _speaks(self, stream: Stream) -> dict[int, tuple[int, int]]:
+        """Choose the requests that a client knows only in older versions."""
+        old = stream.some(sorted(SPOKEN), 500_000) if Feature.OLD_VERSIONS in self.mix else []
+        return {key: (SPOKEN[key][0], stream.between(*SPOKEN[key])) for key in old}
+
+    def _producing(self, stream: Stream) -> dict[str, Any]:
+        timeout = self._timeout_ms
+        return {
+            "linger_ms": stream.pick([0, 0, 5]),
+            "batch_size": stream.pick([16_384, 200]),
+            "request_timeout_ms": stream.between(timeout // 2, 2 * timeout),
+            "delivery_timeout_ms": stream.between(3 * timeout, 12 * timeout),
+        }
+
+    def _transacting(self, stream: Stream) -> dict[str, Any]:
+        return self._producing(stream) | {
+            "version": self._transaction_version,
+            "transaction_timeout_ms": stream.between(self._timeout_ms, 4 * self._timeout_ms),
+        }
+
+    def _consuming(self, stream: Stream) -> dict[str, Any]:
+        min_bytes, max_partition_bytes = stream.pick([(1, 1_048_576), (1, 300), (1, 1), (500, 1_048_576)])
+        return {
+            "auto_offset_reset": "earliest",
+            "max_wait_ms": self._timeout_ms,
+            "min_bytes": min_bytes,
+            "max_partition_bytes": max_partition_bytes,
+            "fetch_sessions": stream.happens(750_000),
+            "committed_only": self.mix.transactions,
+            "request_timeout_ms": stream.between(2 * self._timeout_ms, 3 * self._timeout_ms),
+        }
+
+    def _joining(self, stream: Stream) -> dict[str, Any]:
+        timeout = self._timeout_ms
+        session_ms = stream.between(2 * timeout, 3 * timeout)
+        return self._consuming(stream) | {
+            "session_timeout_ms": session_ms,
+            "heartbeat_interval_ms": session_ms // 4,
+            "max_poll_interval_ms": stream.between(2 * timeout, 5 * timeout),
+            "api_timeout_ms": stream.between(3 * timeout, 8 * timeout),
+        }
+
+    def _habits(self, stream: Stream, commits: str, *, generations: bool = True) -> ReadingHabits:
+        timeout = self._timeout_ms
+        return ReadingHabits(
+            least_pause_ms=timeout // 10,
+            most_pause_ms=stream.pick([timeout, timeout // 2]),
+            most_records=stream.pick([500, 10, 2]),
+            commits=commits,
+            commit_ppm=stream.pick([1_000_000, 500_000]),
+            rewind_ppm=stream.pick([0, 100_000]),
+            slow_ppm=stream.pick([0, 0, 100_000]),
+            slow_most_ms=6 * timeout,
+            generations=generations,
+        )
+
+    # clients
+
+    def _sender(self, name: str) -> Make:
+        stream, timeout = self._stream(name), self._timeout_ms
+        idempotent = name == "producer-1" or stream.happens(500_000)
+        options = self._producing(stream) | {
+            "idempotent": idempotent,
+            "max_in_flight": stream.between(1, 5) if idempotent else 1,
+            "retries": 2_147_483_647 if idempotent else 0,
+            "speaks": self._speaks(stream),
+        }
+        habits = SendingHabits(
+            threads=stream.pick([1, 1, 2]),
+            most_sends=stream.between(1, 5) if idempotent else 1,
+            least_pause_ms=5,
+            most_pause_ms=stream.pick([timeout, timeout // 2, 2 * timeout]),
+            most_padding=stream.pick([0, 60, 400]),
+            keyed=stream.happens(500_000),
+        )
+        return self.client(Producer, partial(SendingApplication, habits=habits), **options)
+
+    def _transactions(self, name: str) -> Make:
+        stream, timeout = self._stream(name), self._timeout_ms
+        habits = TransactionHabits(
+            most_sends=stream.between(1, 4),
+            most_pause_ms=stream.pick([timeout, timeout // 3, 3 * timeout]),
+            slow_ppm=stream.pick([100_000, 300_000]),
+            slow_most_ms=stream.pick([timeout, 5 * timeout]),
+            abort_ppm=300_000,
+        )
+        shared_id = f"id-{stream.between(1, 2)}"  # clients with the same id replace each other
+        application = partial(TransactionApplication, habits=habits)
+        return self.client(TransactionalProducer, application, transactional_id=shared_id, **self._transacting(stream))
+
+    def _copier(self, name: str) -> Make:
+        stream = self._stream(name)
+        joining, habits, transacting = self._joining(stream), self._habits(stream, "none"), self._transacting(stream)
+
+        def make(process: ClientProcess) -> Application:
+            consumer = self.connect(Consumer, process, group_id=COPIERS, **joining)
+            producer = self.connect(TransactionalProducer, process, transactional_id=process.host, **transacting)
+            return CopyingApplication(consumer, producer, self.shared, self.own_stream(process), process.host, habits)
+
+        return make
+
+    def _reader(self, name: str) -> Make:
+        stream = self._stream(name)
+        application = partial(ReadingApplication, habits=self._habits(stream, "none"))
+        return self.client(Consumer, application, **self._consuming(stream), speaks=self._speaks(stream))
+
+    def _member(self, protocol: str, name: str) -> Make:
+        stream = self._stream(name)
+        commits = stream.pick(["sync", "sync", "async", "auto"])
+        options = self._joining(stream) | {
+            "group_id": protocol,
+            "assignors": self._assignors,
+            "instance_id": f"instance-{name}" if stream.happens(300_000) else None,
+            "auto_commit": commits == "auto",
+            "auto_commit_interval_ms": self._timeout_ms,
+            "speaks": self._speaks(stream) if protocol == "classic" else {},
+        }
+        habits = self._habits(stream, commits, generations=protocol == "classic")
+
+        def make(process: ClientProcess) -> Application:
+            own = self.own_stream(process)
+            spoken = own.pick(["classic", "consumer"]) if protocol == "mixed" else protocol
+            client = self.connect(Consumer, process, group_protocol=spoken, **options)
+            return MemberApplication(client, self.shared, own, process.host, habits)
+
+        return make
+
+    def _share_member(self, name: str) -> Make:
+        stream = self._stream(name)
+        return self.client(
+            ShareConsumer,
+            partial(sharing.SharingApplication, limit=int(self.settings[sharing.LIMIT])),
+            group_id=sharing.GROUP,
+            topic=sharing.TOPIC,
+            max_records=stream.pick([500, 3, 1]),
+            strict=stream.happens(500_000),
+            request_timeout_ms=stream.between(2 * self._timeout_ms, 4 * self._timeout_ms),
+        )

@@ -1,0 +1,293 @@
+"""The last phase of a seed of `swarm`. It brings out what the faults have damaged, also in state that no client has read yet.
+
+1. The faults end, except the lasting ones. The rest of the cluster must take writes and finish its work, as in the liveness mode of
+   TigerBeetle's simulator.
+2. The brokers return. Dead clients stay dead, so only timeouts can end their sessions and transactions.
+3. The clients end without a word, and all brokers start again. So each state is loaded from a disk.
+4. Each replica leads in turn, takes a write, and is read from its beginning. So each broker is each coordinator, too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Any, Final
+
+from tautolog.campaign.applications import (
+    Application,
+    FinalReader,
+    SendingApplication,
+    SendingHabits,
+    SharedState,
+)
+from tautolog.campaign.ending import Ending
+from tautolog.campaign.faults import Nemesis
+from tautolog.campaign.swarm.clients import Swarm
+from tautolog.campaign.swarm.features import Feature
+from tautolog.campaign.transactional import COPIED
+from tautolog.core.broker import Broker
+from tautolog.core.messages import api_keys
+from tautolog.core.messages.alter_partition_reassignments import (
+    AlterPartitionReassignmentsRequest,
+    ReassignablePartition,
+    ReassignableTopic,
+)
+from tautolog.core.messages.elect_leaders import ElectLeadersRequest
+from tautolog.core.metadata.image import Partition
+from tautolog.core.topic_partition import TopicPartition
+from tautolog.sim.choices import Stream
+from tautolog.sim.clients.admin import Admin
+from tautolog.sim.clients.consumer import Consumer
+from tautolog.sim.clients.process import ClientProcess
+from tautolog.sim.clients.producer import Producer
+from tautolog.sim.process import State
+
+_ASK_AGAIN_MS: Final = 300
+
+
+class _Unfinished(Exception):  # noqa: N818  # it is a result of the run, not an error of the caller
+    """A wait has reached its limit."""
+
+    def __init__(self, waiting: list[str]) -> None:
+        self.waiting = waiting
+
+
+class _Prober(SendingApplication):
+    """Writes one record to each partition when it is told to."""
+
+    def __init__(self, client: Producer, shared: SharedState, stream: Stream, owner: str) -> None:
+        super().__init__(client, shared, stream, owner, SendingHabits(threads=0, most_padding=0))
+        self.refused: list[str] = []
+
+    def write(self, _: object, partitions: Sequence[TopicPartition]) -> None:
+        recorder = self.shared.recorder
+        self._send_all(recorder.new_process(self.owner), [(*one, recorder.new_value()) for one in partitions])
+
+    def _ended(self, sending: Any) -> None:
+        super()._ended(sending)
+        self.refused += [
+            f"{key} takes no write: {delivery}"
+            for (key, _), delivery in zip(sending.sends, sending.results, strict=True)
+            if delivery.outcome != "ok"
+        ]
+
+
+class SwarmEnding(Ending):
+    """The last phase of one seed."""
+
+    finish_ms = 60_000
+
+    def __init__(self, participants: Swarm, nemesis: Nemesis) -> None:
+        super().__init__(participants, nemesis, committed_only=participants.mix.transactions)
+        self._swarm = participants
+        self._mix = participants.mix
+        self._gone: set[str] = set()
+        timeouts = {"request_timeout_ms": 3 * self._mix.timeout_ms}
+        self._reading |= timeouts
+        self._prober = self._start("last-producer", Producer, _Prober, **timeouts)
+        self._admin = self._start("last-admin", Admin, Application, **timeouts)
+        self._stream = self.world.choices.stream("workload/ending")
+
+    def _start(
+        self, name: str, kind: Callable[..., Any], application: Callable[..., Any], **options: Any
+    ) -> ClientProcess:
+        process = self.world.add_client(name, self.participants.client(kind, application, **options))
+        process.start()
+        return process
+
+    def run(self) -> list[str]:
+        """End the faults and wait. Return what has not finished."""
+        try:
+            self._finish_work()
+            self._restart()
+            for turn in range(max(len(state.replicas) for _, state in self._partitions())):
+                self._lead(turn)
+                self._read(turn)
+            self._until(self._groups_are_empty, self._applications_rest, self._cluster_rests)
+        except _Unfinished as unfinished:
+            return unfinished.waiting
+        return []
+
+    def _until(self, *conditions: Callable[[], list[str]]) -> None:
+        """Wait until nothing is open. A condition is asked only when those before it hold."""
+
+        def waiting() -> list[str]:
+            return next(filter(None, (condition() for condition in conditions)), [])
+
+        if not self._wait(waiting):
+            raise _Unfinished(waiting())
+
+    # the steps
+
+    def _finish_work(self) -> None:
+        self.shared.quiet = True
+        self.nemesis.heal(lasting=True)
+        self._gone = set(self.nemesis.gone)
+        for name in sorted(self._gone):
+            self._swarm.replace(name)
+        if any(broker.name in self._gone for broker in self.participants.brokers):
+            self._until(self._has_controller)
+            self._until(lambda: [] if self._unavailable() else self._cluster_rests())
+            if not self._unavailable():
+                self._write(self.shared.partitions())
+                self._clients_finish()
+        self.nemesis.heal()
+        self._gone = set()
+        self._clients_finish()
+
+    def _clients_finish(self) -> None:
+        self._until(self._senders_rest, self._cluster_rests, self._copiers_rest, self._know_ends, self._groups_rest)
+
+    def _restart(self) -> None:
+        for process in self.participants.senders + self.participants.members + self.participants.share_members:
+            self._stream.pick([process.kill, process.machine.power_off])()
+        brokers = self.participants.brokers
+        how = self._stream.pick(["stop", "kill", "kill" if Feature.LATE_SYNCS in self._mix else "power-off"])
+        for broker in brokers:
+            self.shared.recorder.note("nemesis", how, {"target": [broker.name]})
+            {"stop": broker.stop, "kill": broker.kill, "power-off": broker.machine.power_off}[how]()
+        self._until(lambda: [f"{one.name} does not stop" for one in brokers if one.state is not State.DOWN])
+        for broker in brokers:
+            broker.start()
+        self._until(self._cluster_rests)
+        self.shared.restarted = True
+
+    def _lead(self, turn: int) -> None:
+        """Let the next replica of each partition lead."""
+        orders = {}
+        for partition, state in self._partitions():
+            replicas = sorted(state.replicas)
+            first = (turn + partition[1]) % len(replicas)
+            orders[partition] = replicas[first:] + replicas[:first]
+
+        def others_lead() -> list[str]:
+            return [
+                f"{topic}-{index}: broker {orders[topic, index][0]} does not become the leader"
+                for (topic, index), state in self._partitions()
+                if (topic, index) in orders and state.leader != orders[topic, index][0]
+            ]
+
+        for _ in range(self.finish_ms // _ASK_AGAIN_MS):
+            if not others_lead():
+                break
+            self._admin.act(self._ask_for_leaders, orders)
+            for _ in range(_ASK_AGAIN_MS // 20):
+                if others_lead():
+                    self.world.run_for(20)
+        self._until(others_lead, self._cluster_rests)
+
+    def _ask_for_leaders(self, now: Any, orders: dict[TopicPartition, list[int]]) -> None:
+        admin: Admin = self._admin.node.client
+        admin.now = now
+        topics = [
+            ReassignableTopic(topic, [ReassignablePartition(index, order)]) for (topic, index), order in orders.items()
+        ]
+        broker = admin.any_broker()
+
+        def elect(_: object) -> None:
+            admin.call(broker, api_keys.ELECT_LEADERS, lambda _: ElectLeadersRequest(0, None), lambda _: None)
+
+        reorder = AlterPartitionReassignmentsRequest(topics=topics)
+        admin.call(broker, api_keys.ALTER_PARTITION_REASSIGNMENTS, lambda _: reorder, elect)
+
+    def _write(self, partitions: Sequence[TopicPartition]) -> None:
+        prober: _Prober = self._prober.node
+        self._prober.act(prober.write, partitions)
+        self._until(lambda: ["the last writes have no answer"] * prober.open)
+        if prober.refused:
+            raise _Unfinished(prober.refused)
+
+    def _read(self, turn: int) -> None:
+        """Write to the leaders, and read all their records. They must have all that the leaders before them had."""
+        copied = COPIED if Feature.COPYING in self._mix else None  # no copier runs any more
+        self._write([partition for partition in self.shared.partitions() if partition[0] != copied])
+        self._until(self._cluster_rests, self._know_ends)
+        application = partial(FinalReader, ends=dict(self.shared.ends), earlier=self.shared.read if turn else None)
+        process = self._start(f"final-reader-{turn + 1}", Consumer, application, **self._reading)
+        reader: FinalReader = process.node
+        self._until(lambda: [] if reader.done else ["the last read"])
+        process.kill()
+        if differences := reader.differences():
+            raise _Unfinished(differences)
+
+    # what the brokers know
+
+    def _brokers(self) -> list[Broker]:
+        return [one.node for one in self.participants.brokers if one.node is not None and one.name not in self._gone]
+
+    def _partitions(self) -> Iterator[tuple[TopicPartition, Partition]]:
+        """All partitions, according to the latest metadata."""
+        image = max(self._brokers(), key=lambda broker: broker.metadata.end_offset).image
+        for topic in image.topics.values():
+            for index, state in enumerate(topic.partitions):
+                yield (topic.name, index), state
+
+    def _has_controller(self) -> list[str]:
+        present = [process for process in self.participants.brokers if process.name not in self._gone]
+        waiting = [f"{one.name} has not started again" for one in present if not one.is_serving or one.disk.lost_a_sync]
+        if waiting:
+            return waiting
+        brokers = self._brokers()
+        active = [broker.quorum for broker in brokers if broker.quorum.leader is not None]
+        if len(active) != 1:
+            return [f"the cluster has {len(active)} active controllers"]
+        end_offset, ids = active[0].log.end_offset, {broker.node_id for broker in brokers}
+        ends = {broker.node_id: broker.metadata.end_offset for broker in brokers}
+        waiting = [
+            f"broker {one}: metadata up to {end} of {end_offset}" for one, end in ends.items() if end < end_offset
+        ]
+        known = brokers[0].image.brokers
+        return waiting + [
+            f"broker {node_id} is {'not active' if node_id in ids else 'still active'}"
+            for node_id, registered in known.items()
+            if registered.active != (node_id in ids)
+        ]
+
+    def _unavailable(self) -> bool:
+        """Whether Kafka's guarantees forbid progress, because a partition needs a broker that is gone."""
+        ids = {broker.node_id for broker in self._brokers()}
+        least = int(self._mix.settings["min.insync.replicas"])
+        return any(
+            len(ids.intersection(state.replicas)) < min(max(least, 2), len(state.replicas))
+            or ids.isdisjoint(state.isr + state.elr)
+            for _, state in self._partitions()
+        )
+
+    def _cluster_rests(self) -> list[str]:
+        """The partitions that lack a leader or a replica, or that have an open transaction or records that are not committed."""
+        waiting = self._has_controller()
+        brokers = {broker.node_id: broker for broker in self._brokers()}
+        for (topic, index), state in () if waiting else self._partitions():
+            name, expected = f"{topic}-{index}", [node_id for node_id in state.replicas if node_id in brokers]
+            replicas = {node_id: brokers[node_id].replicas.get(topic, index) for node_id in expected}
+            leader = replicas.get(state.leader)
+            if leader is None or not leader.leads:
+                waiting.append(f"{name} has no leader")
+            elif sorted(state.isr) != sorted(expected) or ((state.adding or state.removing) and not self._gone):
+                waiting.append(f"{name}: the replicas are {state.replicas}, and {state.isr} are in sync")
+            elif leader.last_stable_offset < leader.log_end_offset:
+                ends = f"high watermark {leader.high_watermark}, end {leader.log_end_offset}"
+                waiting.append(f"{name}: last stable offset {leader.last_stable_offset}, {ends}")
+        return waiting
+
+    def _know_ends(self) -> list[str]:
+        """Take the end offsets from the leaders of a cluster that rests."""
+        self.shared.ends = {
+            partition: self.participants.cluster.leader(*partition).node.replicas.get(*partition).high_watermark
+            for partition in self.shared.partitions()
+        }
+        return []
+
+    def _groups_are_empty(self) -> list[str]:
+        """The groups that still have members, although all are dead."""
+        names = {process.host.rpartition("-")[0] for process in self.participants.members}
+        names = names | {"copiers", "workers"}
+        return [
+            f"group {group.group_id} keeps a dead member"
+            for broker in self._brokers()
+            for group in broker.groups.groups.values()
+            if group.group_id in names and not group.is_empty()
+        ]
+
+    def _applications_rest(self) -> list[str]:
+        return [text for one in self.participants.others if one.node is not None for text in one.node.unfinished()]

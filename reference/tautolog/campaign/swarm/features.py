@@ -1,0 +1,135 @@
+"""The features that a seed of `swarm` can have, and the mix that it draws.
+
+A seed has only some of the features, for two reasons. A run is short, so it can do little of each. And one feature can hide the bug
+of another: a producer that writes all the time repairs a high watermark that is stuck.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from enum import StrEnum
+from typing import Final
+
+import attrs
+
+from tautolog.net.node import Fsync
+from tautolog.sim.choices import Choices
+
+
+class Feature(StrEnum):
+    """Something that the clients or the brokers of a run do. Each run has an idempotent producer."""
+
+    READER = "reader"
+    """A consumer without a group."""
+    CLASSIC_GROUP = "classic-group"
+    CONSUMER_GROUP = "consumer-group"
+    MIXED_GROUP = "mixed-group"
+    """At each start, a member chooses the classic protocol or that of KIP-848."""
+    STREAMS_GROUP = "streams-group"
+    SHARE_GROUP = "share-group"
+    TRANSACTIONS = "transactions"
+    COPYING = "copying"
+    """A group copies records exactly once, with offsets in its transactions."""
+    COMPACTION = "compaction"
+    """The workload's topics are compacted, and one of them gets records that replace each other."""
+    RETENTION = "retention"
+    """A topic loses its old records, by time, by size and by DeleteRecords."""
+    REASSIGNMENT = "reassignment"
+    ADMIN = "admin"
+    """Operators send admin requests."""
+    OLD_VERSIONS = "old-versions"
+    GROUP_EXPIRY = "group-expiry"
+    """Offsets and groups expire."""
+    PRODUCER_EXPIRY = "producer-expiry"
+    """Transactional ids and producer ids expire."""
+    SMALL_LIMITS = "small-limits"
+    """The limits that are no configs are tiny, so slices are short and epochs run out."""
+    LATE_SYNCS = "late-syncs"
+    """The brokers answer before they have synced, as Apache Kafka does. Only replicas protect the records."""
+    LIVENESS = "liveness"
+    """Some faults never end, and the rest of the cluster must make progress."""
+
+
+_PER_MILLION: Final = {
+    Feature.READER: 250_000,
+    Feature.CLASSIC_GROUP: 300_000,
+    Feature.CONSUMER_GROUP: 200_000,
+    Feature.MIXED_GROUP: 120_000,
+    Feature.STREAMS_GROUP: 120_000,
+    Feature.SHARE_GROUP: 200_000,
+    Feature.TRANSACTIONS: 400_000,
+    Feature.COPYING: 200_000,
+    Feature.COMPACTION: 450_000,
+    Feature.RETENTION: 350_000,
+    Feature.REASSIGNMENT: 250_000,
+    Feature.ADMIN: 400_000,
+    Feature.OLD_VERSIONS: 300_000,
+    Feature.GROUP_EXPIRY: 200_000,
+    Feature.PRODUCER_EXPIRY: 150_000,
+    Feature.SMALL_LIMITS: 400_000,
+    Feature.LATE_SYNCS: 250_000,
+    Feature.LIVENESS: 300_000,
+}
+"""How many seeds have each feature."""
+
+_BROKERS: Final = (3, 3, 3, 3, 3, 3, 1, 1, 1, 4, 2, 5)
+"""A run with one broker costs a third of a run with three, and finds the bugs of logs and coordinators as well."""
+
+
+@attrs.frozen
+class Mix:
+    """What one seed has drawn."""
+
+    features: frozenset[Feature]
+    brokers: int
+    seconds: int
+    """The simulated time with faults."""
+    timeout_ms: int
+    """The size of this run's timeouts. Sessions, lags and elections take between a half and three times of it."""
+    fsync: Fsync
+    settings: Mapping[str, str] = attrs.field(factory=dict)
+    """The configs of the brokers."""
+
+    def __contains__(self, feature: Feature) -> bool:
+        return feature in self.features
+
+    @property
+    def replicas(self) -> int:
+        """The replication factor of all topics."""
+        return min(3, self.brokers)
+
+    @property
+    def transactions(self) -> bool:
+        """Whether any client uses transactions. Then all consumers read only committed records."""
+        return Feature.TRANSACTIONS in self or Feature.COPYING in self
+
+
+def draw_mix(
+    choices: Choices,
+    fsync: Fsync | None = None,
+    *,
+    features: Collection[Feature] | None = None,
+    brokers: int | None = None,
+    seconds: int | None = None,
+) -> Mix:
+    """Draw a mix, still without its settings. The arguments replace what the seed would draw."""
+    stream = choices.stream("mix")
+    drawn_brokers, timeout_ms = stream.pick(_BROKERS), stream.pick([600, 400, 1000])
+    late = stream.pick([Fsync.NEVER, Fsync.INTERVAL])
+    brokers = brokers or drawn_brokers
+    if features is None:
+        # each feature has its own stream, so a new feature does not change the others of a seed
+        features = [one for one in Feature if choices.stream(f"mix/{one}").happens(_PER_MILLION[one])]
+    chosen = set(features)
+    if brokers == 1:
+        chosen.discard(Feature.REASSIGNMENT)
+    if brokers < 3:
+        chosen.discard(Feature.LATE_SYNCS)
+    if Feature.COPYING in chosen:  # a copier whose offsets have expired copies all records again
+        chosen.discard(Feature.GROUP_EXPIRY)
+    if fsync is None:
+        fsync = late if Feature.LATE_SYNCS in chosen else Fsync.ALWAYS
+    chosen.discard(Feature.LATE_SYNCS)
+    if fsync is not Fsync.ALWAYS:
+        chosen.add(Feature.LATE_SYNCS)
+    return Mix(frozenset(chosen), brokers, seconds or 2 + timeout_ms // 200, timeout_ms, fsync)

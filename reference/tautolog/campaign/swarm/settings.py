@@ -1,0 +1,183 @@
+"""Draws the configs of the brokers and the topics of a seed of `swarm`, and the limits that are no configs.
+
+The values go down to tiny ones. So a run of a few seconds rolls segments, takes snapshots and lets things expire, as a real cluster
+does in weeks. The first value of each list is the mildest, because a shrunk plan takes the first one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import Final
+from unittest.mock import patch
+
+from tautolog.campaign import sharing
+from tautolog.campaign.swarm.features import Feature, Mix
+from tautolog.sim.choices import Choices
+
+Values = Mapping[str, Sequence[int | float | str]]
+
+NEVER: Final = 2**63 - 1
+
+_LIMITS: Final[Mapping[tuple[str, ...], Sequence[int]]] = {
+    ("slices.BUDGET",): (400, 60, 150),
+    ("partition.partition.FETCHED_AT_ONCE",): (4, 1),
+    ("partition.followers.MOST_PARTITIONS",): (3, 1),
+    ("timers.MOST_AT_ONCE",): (4, 1),
+    ("journal._READ_BYTES",): (1000, 1),
+    ("log.compaction.MAX_KEYS",): (50, 12),
+    ("log.work.CHECKPOINTS_AT_ONCE",): (3, 1),
+    ("quorum.log._SEGMENT_BYTES",): (4000, 500),
+    ("quorum.snapshots._RECORDS_A_BATCH",): (10, 1),
+    ("groups.offsets._SLICE_BYTES",): (1,),
+    ("controller.partitions.AT_ONCE",): (2, 1),
+    ("controller.controller.PRODUCER_IDS_A_BLOCK", "api.allocate_producer_ids.PRODUCER_IDS_A_BLOCK"): (3, 1),
+    ("transactions.transaction.LAST_EPOCH", "transactions.coordinator.LAST_EPOCH"): (6, 2),
+}
+"""Constants of `tautolog.core`, with all names under which each is imported, and their tiny values."""
+
+
+def _draw(choices: Choices, values: Values) -> dict[str, str]:
+    """Each config has its own stream, so a plan with fewer features keeps the values of the others."""
+    return {name: str(choices.stream(f"workload/{name}").pick(options)) for name, options in values.items()}
+
+
+def broker_settings(choices: Choices, mix: Mix) -> dict[str, str]:
+    """Draw the configs that all brokers have."""
+    values = {**_cluster(mix), **_logs(mix), **_groups(mix), **_transactions(mix)}
+    if Feature.SHARE_GROUP in mix:
+        values |= _share_groups(mix)
+    return _draw(choices, values)
+
+
+def _cluster(mix: Mix) -> Values:
+    timeout = mix.timeout_ms
+    # with one in-sync replica, only a sync protects an acknowledged record
+    least = [min(2, mix.replicas)] * 3 + ([] if Feature.LATE_SYNCS in mix else [1])
+    return {
+        "auto.create.topics.enable": ["false"],
+        "default.replication.factor": [mix.replicas],
+        "min.insync.replicas": least,
+        "broker.heartbeat.interval.ms": [timeout // 2],
+        "broker.session.timeout.ms": [3 * timeout, 2 * timeout, timeout + timeout // 4],
+        "controller.quorum.fetch.timeout.ms": [2 * timeout, timeout],
+        "controller.quorum.election.timeout.ms": [timeout, timeout // 2, timeout // 4],
+        "controller.quorum.election.backoff.max.ms": [timeout, timeout // 4],
+        "controller.quorum.request.timeout.ms": [2 * timeout, timeout],
+        "controller.quorum.retry.backoff.ms": [50, 20],
+        "controller.quorum.fetch.max.bytes": [1_048_576, 1_048_576, 1],
+        "metadata.log.max.record.bytes.between.snapshots": [20_971_520, 3000, 1000, 300],
+        "leader.imbalance.check.interval.seconds": [300, 300, 2, 1],
+        "replica.lag.time.max.ms": [4 * timeout, 2 * timeout, timeout, timeout],
+        "replica.fetch.wait.max.ms": [timeout * 2 // 3],
+        "replica.fetch.backoff.ms": [timeout // 2, 50],
+        "replica.fetch.max.bytes": [1_048_576, 1_048_576, 400, 1],
+        "replica.fetch.response.max.bytes": [10_485_760, 10_485_760, 10_485_760, 600],
+        "replica.socket.timeout.ms": [3 * timeout, 2 * timeout],
+        "max.incremental.fetch.session.cache.slots": [1000, 1000, 2, 0],
+        "connections.max.idle.ms": [600_000, 600_000, 3 * timeout],
+    }
+
+
+def _logs(mix: Mix) -> Values:
+    timeout = mix.timeout_ms
+    return {
+        "log.retention.ms": [-1],
+        "log.retention.check.interval.ms": [timeout if Feature.RETENTION in mix else 300_000],
+        "log.roll.ms": [3 * timeout, timeout, timeout // 2] + ([] if Feature.COMPACTION in mix else [NEVER]),
+        "log.roll.jitter.ms": [0, 0, timeout // 4],
+        "log.index.interval.bytes": [4096, 200, 0],
+        "log.index.size.max.bytes": [10_485_760, 10_485_760, 10_485_760, 48],
+        "log.cleaner.backoff.ms": [timeout if Feature.COMPACTION in mix else 15_000],
+        "log.cleaner.min.cleanable.ratio": [0.3, 0.01, 0.01],
+        "log.cleaner.delete.retention.ms": [86_400_000, 86_400_000, 2 * timeout, timeout // 2],
+        "log.flush.offset.checkpoint.interval.ms": [60_000, 2 * timeout, timeout],
+        "log.flush.interval.messages": [NEVER, NEVER, NEVER, NEVER, 5, 1],
+        "log.message.timestamp.type": ["CreateTime", "CreateTime", "CreateTime", "LogAppendTime"],
+        "log.message.timestamp.after.max.ms": [NEVER],  # a broker whose clock is late must not refuse records for ever
+        "compression.type": ["producer", "producer", "producer", "producer", "gzip", "uncompressed"],
+    }
+
+
+def _groups(mix: Mix) -> Values:
+    timeout, expiry = mix.timeout_ms, Feature.GROUP_EXPIRY in mix
+    values: dict[str, Sequence[int]] = {
+        "offsets.topic.num.partitions": [1, 1, 2],
+        "offsets.topic.replication.factor": [mix.replicas],
+        "offsets.commit.timeout.ms": [5000, timeout],
+        "offsets.retention.minutes": [1 if expiry else 10_080],
+        "offsets.retention.check.interval.ms": [timeout if expiry else 600_000],
+        "group.initial.rebalance.delay.ms": [0, 0, timeout // 2],
+        "group.min.session.timeout.ms": [timeout],
+        "group.streams.num.standby.replicas": [0, 1, 2],
+        "group.streams.initial.rebalance.delay.ms": [0, timeout // 2],
+    }
+    for kind in ("consumer", "streams", "share"):
+        values |= {
+            f"group.{kind}.min.session.timeout.ms": [timeout],
+            f"group.{kind}.session.timeout.ms": [3 * timeout, 2 * timeout],
+            f"group.{kind}.min.heartbeat.interval.ms": [timeout // 4],
+            f"group.{kind}.heartbeat.interval.ms": [timeout // 2],
+            f"group.{kind}.assignment.interval.ms": [0, 0, timeout // 2],
+        }
+    return values
+
+
+def _transactions(mix: Mix) -> Values:
+    timeout, expiry = mix.timeout_ms, Feature.PRODUCER_EXPIRY in mix
+    return {
+        "transaction.state.log.num.partitions": [1, 1, 2],
+        "transaction.state.log.replication.factor": [mix.replicas],
+        "transaction.state.log.min.isr": [min(2, mix.replicas)],
+        "transactional.id.expiration.ms": [2 * timeout, timeout] if expiry else [604_800_000],
+        "transaction.remove.expired.transaction.cleanup.interval.ms": [timeout if expiry else 3_600_000],
+        "producer.id.expiration.ms": [60_000, 2 * timeout] if expiry else [86_400_000],
+    }
+
+
+def _share_groups(mix: Mix) -> Values:
+    return {
+        sharing.LIMIT: [5, 3, 2],
+        "errors.deadletterqueue.auto.create.topics.enable": ["true"],
+        "group.share.min.record.lock.duration.ms": [sharing.LOCK_MS],
+        "group.share.record.lock.duration.ms": [sharing.LOCK_MS],
+        "share.coordinator.write.timeout.ms": [5000, 2 * mix.timeout_ms, mix.timeout_ms // 2],
+        "share.coordinator.state.topic.num.partitions": [1, 1, 2],
+        "share.coordinator.state.topic.replication.factor": [mix.replicas],
+        "share.coordinator.state.topic.min.isr": [min(2, mix.replicas)],
+    }
+
+
+def topic_configs(choices: Choices, mix: Mix, *, expiring: bool) -> dict[str, str]:
+    """Draw the configs of a topic. Only an `expiring` topic loses records that no other record replaces."""
+    timeout = mix.timeout_ms
+    values: dict[str, Sequence[int | str]] = {}
+    if Feature.COMPACTION in mix:
+        values["cleanup.policy"] = ["delete", "compact,delete"] if expiring else ["compact"]
+        values["min.compaction.lag.ms"] = [0, 0, timeout]
+    if expiring:
+        values["retention.ms"] = [2 * timeout, timeout // 2, -1]
+        values["retention.bytes"] = [-1, -1, 800]
+        values["segment.ms"] = [timeout, timeout // 3]
+    prefix = "expiring/" if expiring else "topic/"
+    drawn = _draw(choices, {prefix + name: options for name, options in values.items()})
+    return {name.removeprefix(prefix): value for name, value in drawn.items()}
+
+
+def limits(choices: Choices, mix: Mix) -> dict[str, int]:
+    """Draw the constants of the core that this run replaces, each with its tiny value."""
+    chosen: dict[str, int] = {}
+    for names, values in _LIMITS.items() if Feature.SMALL_LIMITS in mix else ():
+        stream = choices.stream(f"workload/{names[0]}")
+        if stream.below(2):
+            chosen |= dict.fromkeys(names, stream.pick(values))
+    return chosen
+
+
+@contextmanager
+def replaced(constants: Mapping[str, int]) -> Iterator[None]:
+    """Replace constants of the core for the whole process. They are no configs, because no user should change them."""
+    with ExitStack() as stack:
+        for name, value in constants.items():
+            stack.enter_context(patch(f"tautolog.core.{name}", value))
+        yield
