@@ -38,6 +38,10 @@ class Guarantee(StrEnum):
     SHARED_RECORDS = (
         "a share group gives a record to one member at a time, until it is acknowledged or at its delivery limit"
     )
+    # administration
+    ADMIN_CHANGES = "an acknowledged change takes effect and stays, and a refused one changes nothing"
+    DESCRIPTIONS = "a description agrees with the state of the cluster"
+    PERMISSIONS = "a client can do what its login and its ACLs allow, and nothing else"
     # all parts
     RESTORED = "a restart or a change of the leader must not change the stored state"
     NO_EARLY_EXPIRY = "nothing expires before its timeout"

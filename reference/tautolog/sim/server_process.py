@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from tautolog.core.ports import StorageError, SyncFailed
-from tautolog.net.node import Fsync
+from tautolog.net.node import Fsync, Say
 from tautolog.net.server import DiskTooSlow, Endpoint, Server
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.machine import Machine
@@ -47,6 +47,8 @@ class ServerProcess(Process):
         """The node of the current run; None while the process is down."""
         self.kept_data = False
         """Whether the disk has all writes of the last run: it stopped cleanly, or the machine has not lost power since."""
+        self.adapt: Callable[[Any, Endpoint, Say], Endpoint] = lambda _node, endpoint, _say: endpoint
+        """Changes each listener of each run, for example with `tautolog.sim.listeners.as_configured`."""
         self._make = make
         self._last_boot = 0
         self._joined_run = 0
@@ -94,7 +96,7 @@ class ServerProcess(Process):
             return Endpoint(name, accept)
 
         self.node = self._make(self.disk, self)
-        endpoints = [endpoint(name, port) for name, port in self.listeners.items()]
+        endpoints = [self.adapt(self.node, endpoint(name, port), self.report) for name, port in self.listeners.items()]
         server = Server(self.node, self.disk, endpoints, fsync=self.fsync, now=self.instant, say=self.report)
         server.driver.stops_on_bugs = True
         loop.add_signal_handler(signal.SIGTERM, server.stop)

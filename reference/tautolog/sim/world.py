@@ -19,6 +19,7 @@ from tautolog.core.node import CONTROLLERS
 from tautolog.core.services import CLIENTS
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Choices
+from tautolog.sim.clients.logins import Login
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.machine import Site
@@ -35,6 +36,8 @@ class World(Site):
         self.processes: dict[str, Process] = {}
         self.observers: set[str] = set()
         """The machines that no fault cuts off."""
+        self.login_of: Callable[[ClientProcess], Login | None] = lambda _process: None
+        """Gives the logins of the clients that are added from now on."""
         self.node_observers: list[Callable[[ServerProcess, Any], None]] = []
         """Each is called with every new node of a server, before its start."""
 
@@ -66,6 +69,7 @@ class World(Site):
     def add_client(self, name: str, make: Callable[[ClientProcess], Any], *, host: str | None = None) -> ClientProcess:
         """Add a process that runs one of `tautolog.sim.clients`. `make` creates the client of each run."""
         process = ClientProcess(self.machine(host or name), name, make)
+        process.login_of = self.login_of
         self.add(process)
         return process
 

@@ -18,7 +18,7 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.ports import Chance, Instant
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
-from tautolog.sim.clients.consumer_membership import ConsumerMembership
+from tautolog.sim.clients.consumer_membership import ConsumerMembership, Wishes
 from tautolog.sim.clients.fetching import Consumed, Fetcher, Position
 from tautolog.sim.clients.group import Membership
 from tautolog.sim.clients.link import Destination, Failure, Outcome
@@ -106,7 +106,8 @@ class Consumer(ClusterClient):
     """One consumer. The options have the names and defaults of Kafka's consumer. Times are in milliseconds.
 
     Without `group_id` only `assign` works. `group_protocol` is `classic`, `consumer` or `streams`.
-    `auto_offset_reset` is `earliest`, `latest` or `none`. `committed_only` is the isolation level `read_committed`.
+    `auto_offset_reset` is `earliest`, `latest` or `none`. `committed_only` is the isolation level `read_committed`. `rack` is
+    `client.rack`. With the protocol `consumer`, a member can choose a `server_assignor`, and name its topics `by_pattern`.
     """
 
     def __init__(
@@ -132,6 +133,9 @@ class Consumer(ClusterClient):
         committed_only: bool = False,
         request_timeout_ms: int = 30_000,
         api_timeout_ms: int = 60_000,
+        rack: str = "",
+        server_assignor: str | None = None,
+        by_pattern: bool = False,
         speaks: Mapping[int, tuple[int, int]] | None = None,
     ) -> None:
         super().__init__(
@@ -154,6 +158,7 @@ class Consumer(ClusterClient):
             sessions=fetch_sessions,
             committed_only=committed_only,
         )
+        self.fetcher.rack = rack
         self.membership: Membership | None = None
         if group_id is not None:
             kinds = {"classic": Membership, "consumer": ConsumerMembership, "streams": StreamsMembership}
@@ -167,6 +172,8 @@ class Consumer(ClusterClient):
                 max_poll_interval_ms=max_poll_interval_ms,
                 instance_id=instance_id,
             )
+        if isinstance(self.membership, ConsumerMembership):
+            self.membership.wishes = Wishes(rack or None, server_assignor, by_pattern)
         self._offsets = OffsetCalls(self, self.membership, stable=committed_only)
         self._events: list[ConsumerEvent] = []
         self._commits: deque[_Commit] = deque()

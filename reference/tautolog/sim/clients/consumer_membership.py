@@ -7,7 +7,7 @@ a heartbeat confirms this at once. So the other partitions never stop.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import api_keys
@@ -23,10 +23,19 @@ from tautolog.sim.clients.link import Failure, Outcome
 _LEAVE, _LEAVE_FOR_A_MOMENT = -1, -2
 
 
+class Wishes(NamedTuple):
+    """What a member tells the coordinator. With `by_pattern`, its subscription is a regular expression."""
+
+    rack: str | None = None
+    assignor: str | None = None
+    by_pattern: bool = False
+
+
 class ConsumerMembership(Membership):
     """One member. `generation` is its member epoch."""
 
     numbered = False
+    wishes = Wishes()
     key = api_keys.CONSUMER_GROUP_HEARTBEAT
     """The API key of the heartbeat."""
     _given: Any = None
@@ -112,7 +121,9 @@ class ConsumerMembership(Membership):
         request: ConsumerGroupHeartbeatRequest = self._heartbeat(self.member_id, self.generation)
         request.topic_partitions = [ConsumerGroupHeartbeatRequestTopicPartitions(*item) for item in owned.items()]
         if self._complete:
-            request.subscribed_topic_names = self.topics
+            request.rack_id, request.server_assignor, by_pattern = self.wishes
+            request.subscribed_topic_names = [] if by_pattern else self.topics
+            request.subscribed_topic_regex = "|".join(self.topics) if by_pattern else None
             request.rebalance_timeout_ms = self.max_poll_interval_ms
         return request
 

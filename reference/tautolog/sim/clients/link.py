@@ -19,6 +19,7 @@ from tautolog.core.messages.api_versions import ApiVersionsRequest, ApiVersionsR
 from tautolog.core.node import Reply, Request, Send
 from tautolog.core.ports import Chance, Instant
 from tautolog.core.timers import Timer, Timers
+from tautolog.sim.clients.logins import Login
 
 WAIT_FOR_MEMBERS: Final = (api_keys.JOIN_GROUP, api_keys.SYNC_GROUP)
 """The answers to JoinGroup and SyncGroup wait for the other members. Later requests on the connection wait, too."""
@@ -44,10 +45,12 @@ class Destination(NamedTuple):
     host: str
     port: int
     lane: str = "data"
+    login: Login | None = None
+    """Replaces the login of the process."""
 
 
 class Lost(NamedTuple):
-    """The connection to the sender has ended. `reason` is `refused`, `closed` or `reset`."""
+    """The connection to the sender has ended. `reason` is `refused`, `closed`, `reset` or `login refused`."""
 
     reason: str
 

@@ -1,22 +1,27 @@
 """Runs a client node in a simulated process, with one connection for each address.
 
 The process opens a connection for the first request to an address. It assembles the received bytes into frames, and passes each
-answer to the node with the number of its request.
+answer to the node with the number of its request. If the client has a login, the requests of the node wait for it.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, cast
+from typing import Any, Final, cast
 
 from tautolog.core.errors import ErrorCode, InvariantBroken
 from tautolog.core.messages.api_keys import API_VERSIONS, PRODUCE
 from tautolog.core.node import Reply, Request, Send
+from tautolog.core.security.scram import LoginError
 from tautolog.sim.clients.link import Destination, Hangup, Lost
+from tautolog.sim.clients.logins import Login
 from tautolog.sim.machine import Machine
 from tautolog.sim.process import NodeFailed, Process, State
 from tautolog.wire.codec import decode_response, encode_request
+from tautolog.wire.sasl import Requests
+
+LOGIN_REFUSED: Final = "login refused"
 
 
 class _Connection(asyncio.Protocol):
@@ -32,6 +37,9 @@ class _Connection(asyncio.Protocol):
         self._unsent: list[bytes] = []
         self._asked: dict[int, tuple[int, int]] = {}  # correlation id -> key and version, in the order of the requests
         self._incomplete = b""
+        login = address.login or process.login_of(process)
+        self._login: Requests | None = None if login is None else login.requests()
+        self._login_api = (0, 0)  # the key and the version of its last request
 
     def send(self, request: Request) -> None:
         """Send a request, or keep it until the connection is open."""
@@ -47,10 +55,27 @@ class _Connection(asyncio.Protocol):
         if opened.exception() is not None:
             self._process.lost(self, "refused")
         elif not self.transport.is_closing():
-            self._ready = True
             self.transport.begin(self)
+            self._log_in(None)
+
+    def _log_in(self, answer: Any) -> None:
+        """Send the next request of the login. After the last one, send those of the node."""
+        try:
+            request = None if self._login is None else self._login.send(answer)
+        except StopIteration:
+            request = None
+        except LoginError:
+            self.transport.abort()
+            self._process.lost(self, LOGIN_REFUSED)
+            return
+        if request is None:
+            self._ready = True
             self.transport.writelines(self._unsent)
             self._unsent.clear()
+        else:
+            key, version, body = request
+            self._login_api = key, version
+            self.transport.writelines(encode_request(key, version, 0, "login", body))
 
     def data_received(self, data: bytes) -> None:
         """Handle the complete frames, and keep the rest."""
@@ -66,6 +91,9 @@ class _Connection(asyncio.Protocol):
         self._incomplete = data[begin:]
 
     def _answered(self, frame: bytes) -> None:
+        if not self._ready:
+            self._log_in(decode_response(*self._login_api, frame)[1])
+            return
         correlation_id = int.from_bytes(frame[:4], "big")
         expected = next(iter(self._asked), None)
         if correlation_id != expected:
@@ -92,6 +120,8 @@ class ClientProcess(Process):
         """The node of the current run; None while the process is down."""
         self.on_step: Callable[[Any], None] = lambda _node: None
         """Called with the node after each of its steps."""
+        self.login_of: Callable[[ClientProcess], Login | None] = lambda _process: None
+        """Gives the login of a new connection."""
         self._connections: dict[Destination, _Connection] = {}
         self._wake: asyncio.TimerHandle | None = None
         self._wake_ms = 0

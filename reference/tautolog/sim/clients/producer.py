@@ -26,6 +26,8 @@ from tautolog.core.messages.produce import (
     TopicProduceData,
 )
 from tautolog.core.ports import Chance, Instant
+from tautolog.core.records.batch import parse
+from tautolog.core.records.codecs import Codec, packed
 from tautolog.core.records.record import Record, build
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.clients.batches import Batch, Delivery, Header, Lane, Pending, murmur2
@@ -67,7 +69,8 @@ class Producer(ClusterClient):
     """One producer. The options have the names and defaults of Kafka's producer. Times are in milliseconds.
 
     `acks` is 0, 1 or -1 (all). `idempotent` needs acks -1 and at most 5 requests in flight per connection. `retries` is the
-    maximum number of attempts after the first.
+    maximum number of attempts after the first. `compression` is a value of `compression.type`; zstd needs Produce 7 and Fetch 10.
+    The producer adds up to `most_headers` headers to each record, and makes its timestamp older by up to `most_backdated_ms`.
     """
 
     transactional_id: str | None = None
@@ -89,6 +92,9 @@ class Producer(ClusterClient):
         request_timeout_ms: int = 30_000,
         delivery_timeout_ms: int = 120_000,
         allow_auto_create: bool = True,
+        compression: str = "uncompressed",
+        most_headers: int = 0,
+        most_backdated_ms: int = 0,
         speaks: Mapping[int, tuple[int, int]] | None = None,
     ) -> None:
         super().__init__(
@@ -108,6 +114,9 @@ class Producer(ClusterClient):
         self.max_in_flight = max_in_flight
         self.retries = retries
         self.delivery_timeout_ms = delivery_timeout_ms
+        self._codec = Codec[compression]
+        self._most_headers = most_headers
+        self._most_backdated_ms = most_backdated_ms
         self.producer_id = -1
         self.epoch = -1
         self._asking_id = False
@@ -134,7 +143,11 @@ class Producer(ClusterClient):
         self.now = now
         self._ticket += 1
         deadline_ms = now.monotonic_ms + self.delivery_timeout_ms
-        record = Pending(self._ticket, topic, partition, key, value, headers, now.wall_ms, deadline_ms)
+        if self._most_headers:
+            count = self.chance.below(self._most_headers + 1)
+            headers = [*headers, *((f"header-{number}", b"h" * number or None) for number in range(count))]
+        timestamp_ms = now.wall_ms - (self.chance.below(self._most_backdated_ms) if self._most_backdated_ms else 0)
+        record = Pending(self._ticket, topic, partition, key, value, headers, timestamp_ms, deadline_ms)
         self.advance_in(self.delivery_timeout_ms)
         self.want(topic)
         if not self._place(record):
@@ -268,7 +281,8 @@ class Producer(ClusterClient):
                 batch.producer_id, batch.epoch, batch.sequence = lane.producer_id, lane.epoch, lane.next_sequence
                 lane.next_sequence = (lane.next_sequence + len(batch.records)) & 0x7FFFFFFF
             batch.attempts += 1
-            data = PartitionProduceData(lane.partition, encode(batch, transactional=self.transactional_id is not None))
+            plain = encode(batch, transactional=self.transactional_id is not None)
+            data = PartitionProduceData(lane.partition, packed(plain, parse(plain), self._codec)[0])
             topics.setdefault(lane.topic, []).append(data)
         named = {name: self.topics[name].topic_id for name in topics}
 
