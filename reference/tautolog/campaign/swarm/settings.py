@@ -65,7 +65,7 @@ def _cluster(mix: Mix) -> Values:
         "controller.quorum.election.backoff.max.ms": [timeout, timeout // 4],
         "controller.quorum.request.timeout.ms": [2 * timeout, timeout],
         "controller.quorum.retry.backoff.ms": [50, 20],
-        "controller.quorum.fetch.max.bytes": [1_048_576, 1_048_576, 1],
+        "controller.quorum.fetch.max.bytes": [1_048_576, 1_048_576, 500],
         "metadata.log.max.record.bytes.between.snapshots": [20_971_520, 3000, 1000, 300],
         "leader.imbalance.check.interval.seconds": [300, 300, 2, 1],
         "replica.lag.time.max.ms": [4 * timeout, 2 * timeout, timeout, timeout],
