@@ -11,33 +11,31 @@ from __future__ import annotations
 import argparse
 import sys
 import time
+from collections.abc import Iterator
 from itertools import count
 from statistics import median
 
 import pytest
 from tests.support.injected_bugs import brokers, clients, replicas, servers
 
+from benchmarks.bug_search import rate, until_violated
 from tautolog.campaign.executor import smaller
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Result, run_seed
-from tautolog_checkers import Outcome
 
 BUGS = (*servers.BUGS, *brokers.BUGS, *replicas.BUGS, *clients.BUGS)
 CAMPAIGN = ("small", "small-cluster", "default", "power-cut", "cluster")
 
 
-def find(most: float) -> tuple[float, Result | None]:
-    """Return the CPU time until a run is violated, and this run. The time is infinite if `most` seconds are not enough."""
+def campaign() -> Iterator[Result]:
+    """The runs of all profiles. The next run belongs to the profile that has had the least processor time."""
     spent = dict.fromkeys(CAMPAIGN, 0.0)
     seeds = {name: count() for name in CAMPAIGN}
-    while sum(spent.values()) <= most:
+    while True:
         name = min(spent, key=spent.get)
         began = time.process_time()
-        result = run_seed(next(seeds[name]), PROFILES[name])
+        yield run_seed(next(seeds[name]), PROFILES[name])
         spent[name] += time.process_time() - began
-        if result.outcome is Outcome.VIOLATED:
-            return sum(spent.values()), result
-    return float("inf"), None
 
 
 def main() -> int:
@@ -53,7 +51,7 @@ def main() -> int:
     for bug in chosen:
         with pytest.MonkeyPatch.context() as patch:
             bug.inject(patch)
-            spent, failure = find(options.minutes * 60)
+            spent, failure = until_violated(campaign(), options.minutes * 60)
             text = "not found" if failure is None else f"{spent:7.1f} s"
             if failure is not None and options.shrink:
                 began = time.monotonic()
@@ -62,7 +60,7 @@ def main() -> int:
         print(f"{bug.name:55}{text}", flush=True)
         times.append(spent)
     found = sum(spent < float("inf") for spent in times)
-    print(f"{found} of {len(times)} bugs found, median {median(times):.1f} s of CPU time")
+    print(rate(times))
     small = sum(left <= 3 for left in faults)
     if faults:
         print(f"{small} of {len(faults)} failures end with at most three faults")

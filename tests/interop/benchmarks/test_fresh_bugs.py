@@ -1,0 +1,92 @@
+"""`benchmarks.fresh_bugs` counts a bug only if its edit makes a run violated that holds without it."""
+
+import json
+import math
+import sys
+
+import pytest
+from benchmarks import fresh_bugs
+from benchmarks.bug_search import CRASH, HOLDS, TIME_OVER, VIOLATED
+from benchmarks.fresh_bugs import Bug, Source, Stop
+
+RECEIVE = "    def receive(self, now: Instant, sender: Peer, message: Request) -> None:\n"
+POPULATE = "    def populate(self) -> None:\n"
+
+
+@pytest.fixture
+def measure(tmp_path, monkeypatch, capsys):
+    """Measures a set with these edits. Returns the exit code and the lines of the output."""
+
+    def command(edits, *arguments):
+        tables = (
+            f"[[bug]]\nname = '{name}'\nfile = '{file}'\nold = {json.dumps(old)}\nnew = {json.dumps(new)}\nharm = 'much'\n"
+            for name, (file, old, new) in edits.items()
+        )
+        (tmp_path / "set.toml").write_text("".join(tables), encoding="utf-8")
+        monkeypatch.setattr(sys, "argv", ["fresh_bugs", str(tmp_path / "set.toml"), *arguments])
+        return fresh_bugs.main(), capsys.readouterr().out.splitlines()
+
+    return command
+
+
+@pytest.mark.slow
+def test_bug_is_found_and_an_edit_that_does_not_apply_is_not_counted(measure):
+    edits = {
+        "raises": ("core/broker.py", RECEIVE, RECEIVE + "        raise KeyError('injected')\n"),
+        "gone": ("core/broker.py", "text that is not there", ""),
+        "outside": ("../../pyproject.toml", "[project]", ""),
+    }
+    code, (found, gone, outside, total) = measure(edits)
+    assert code == 0
+    assert " s  seed 0: " in found
+    assert gone == "gone     does not apply  the old text occurs 0 times in core/broker.py"
+    assert "does not apply  there is no file" in outside
+    assert total.startswith("1 of 1 bugs found (100 %), median ")
+    assert total.endswith("; does not apply: 2")
+
+
+@pytest.mark.nightly
+def test_run_without_a_verdict_is_reported_and_not_counted(measure, monkeypatch):
+    monkeypatch.setattr(fresh_bugs, "MOST_STOPS", 1)
+    edits = {
+        "endless": ("core/broker.py", RECEIVE, RECEIVE + "        while True: pass\n"),
+        "crash": ("campaign/swarm/clients.py", POPULATE, POPULATE + "        raise KeyError('injected')\n"),
+        "syntax": ("core/broker.py", RECEIVE, "def\n"),
+    }
+    code, lines = measure(edits)
+    said = "\n".join(lines)
+    assert code == 1
+    assert "endless step: in receive (core/broker.py:" in said
+    assert "crash of the simulator: KeyError: 'injected' in populate (campaign/swarm/clients.py:" in said
+    assert "syntax   crash of the simulator  SyntaxError" in said
+    assert lines[-1] == "0 of 3 bugs found (0 %); endless step: 1; crash of the simulator: 2"
+
+
+def test_seed_that_fails_without_the_bug_does_not_count_and_runs_once(tmp_path, monkeypatch):
+    baselines = []
+
+    def search(source, first, seconds, without=(), seeds=None):
+        if not without:
+            baselines.append(first)
+            return Stop(VIOLATED if first == 0 else HOLDS, first, 1, "an old bug")
+        return (
+            Stop(CRASH if first == 1 else VIOLATED, first, 2, "lost") if seconds > 2 else Stop(TIME_OVER, first, 2, "")
+        )
+
+    monkeypatch.setattr(fresh_bugs, "search", search)
+    monkeypatch.setattr(fresh_bugs.shutil, "copytree", lambda *_: None)
+    source = Source(tmp_path)
+    status, seconds, text, notes = source.measure(Bug("FIX"), 0, 60)
+    assert (status, seconds, text) == ("found", 6, "seed 2: lost")
+    assert notes == [
+        "seed 0 does not hold without the bug either: an old bug",
+        "seed 1, after 4.0 s, crash of the simulator: lost",
+    ]
+    assert source.measure(Bug("FIX"), 0, 5)[:2] == (CRASH, math.inf)
+    assert baselines == [0, 1, 2]
+
+
+def test_wrong_set_is_refused(tmp_path):
+    (tmp_path / "set.toml").write_text("[[bug]]\nname = 'a'\n", encoding="utf-8")
+    with pytest.raises(ValueError, match="bug 1 has no text 'file'"):
+        fresh_bugs.read_set(tmp_path / "set.toml")
