@@ -36,7 +36,7 @@ check: $(READY)
 
 nightly: $(NIGHTLY)
 
-nightly-real: FOLDERS := tests/interop tests/conformance
+nightly-real: FOLDERS := tests/interop
 nightly-properties: FOLDERS := tests/properties
 nightly-models: FOLDERS := tests/unit
 nightly-campaign: FOLDERS := $(filter-out %/core %/worker %/testing,$(wildcard tests/simulation/*))
@@ -54,9 +54,9 @@ nightly-lowest: $(READY)
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check uv
 	@$(BIN)/python tests/lowest_versions.py
 
-# A real Apache Kafka answers all conversations again. `git diff` then shows where it differs from the recordings.
+# A real Apache Kafka must give the recorded answers. One process keeps the conversations in the order of the recording.
 nightly-kafka: $(READY)
-	@cd tests && ../$(BIN)/python -m conformance.runner record
+	@$(PYTEST) -n 0 --timeout 1800 -m nightly tests/conformance
 
 bench: $(READY)
 	@$(INSTALL) --group peers

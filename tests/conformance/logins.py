@@ -127,18 +127,16 @@ def _configs(client: LoginClient) -> list[Any]:
     )
 
 
-def main() -> None:
-    """Record the answers of Apache Kafka."""
-    assert ApacheKafka.missing() is None, ApacheKafka.missing()
-    with tempfile.TemporaryDirectory() as folder:
-        kafka = ApacheKafka(Path(folder))
-        ports = dict(zip(NAMES, (kafka.port, free_port(), free_port()), strict=True)) | {
-            "CONTROLLER": kafka.controller_port
-        }
-        kafka.settings = settings(ports)
-        with kafka:
-            runner.record("logins", run(ports))
+def run_with_kafka(folder: Path) -> list[Any]:
+    """Start Apache Kafka with the listeners of `settings`, and `run` the conversations."""
+    runner.need_kafka()
+    kafka = ApacheKafka(folder)
+    ports = dict(zip(NAMES, (kafka.port, free_port(), free_port()), strict=True))
+    kafka.settings = settings(ports | {"CONTROLLER": kafka.controller_port})
+    with kafka:
+        return run(ports)
 
 
 if __name__ == "__main__":
-    main()
+    with tempfile.TemporaryDirectory() as temporary:
+        runner.record("logins", run_with_kafka(Path(temporary)))

@@ -10,6 +10,7 @@ import json
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from fnmatch import fnmatchcase
 from functools import partial
 from pathlib import Path
@@ -37,6 +38,24 @@ All others have their defaults."""
 
 CLUSTER_SETTINGS = {"offsets.topic.replication.factor": "3", "default.replication.factor": "3"}
 """More settings for clusters. Apache Kafka elects preferred leaders every five minutes."""
+
+
+def need_kafka() -> None:
+    """Download Apache Kafka if necessary. Without it a test fails: if it were skipped, `make nightly-kafka` would check nothing."""
+    if (why := ApacheKafka.missing()) is not None:
+        raise RuntimeError(f"Apache Kafka cannot run: {why}")
+
+
+@contextmanager
+def kafka_cluster(folder: Path) -> Iterator[Kafka]:
+    """Three new brokers of Apache Kafka."""
+    nodes = cluster(folder, SETTINGS | CLUSTER_SETTINGS)
+    try:
+        start_all(nodes)
+        yield Kafka(nodes)
+    finally:
+        for node in nodes:
+            node.stop()
 
 
 def run(name: str, bootstrap: str) -> list[Any]:
@@ -109,6 +128,7 @@ def stale(name: str, theirs: list[Any], ours: list[Any]) -> list[str]:
 
 def record_all(names: list[str]) -> None:
     """Run conversations with a new Apache Kafka. Store the notes and print the changes."""
+    need_kafka()
     single = [name for name in CONVERSATIONS if name in names or not names]
     three = [name for name in CLUSTER_CONVERSATIONS if name in names or not names]
     with tempfile.TemporaryDirectory() as folder:
@@ -117,14 +137,9 @@ def record_all(names: list[str]) -> None:
                 for name in single:
                     _record(name, partial(run, name, kafka.bootstrap))
         if three:
-            nodes = cluster(Path(folder) / "cluster", SETTINGS | CLUSTER_SETTINGS)
-            try:
-                start_all(nodes)
+            with kafka_cluster(Path(folder) / "cluster") as brokers:
                 for name in three:
-                    _record(name, partial(run_in_cluster, name, Kafka(nodes)))
-            finally:
-                for node in nodes:
-                    node.stop()
+                    _record(name, partial(run_in_cluster, name, brokers))
 
 
 def _record(name: str, talk: Callable[[], list[Any]]) -> None:
@@ -143,9 +158,7 @@ def _record(name: str, talk: Callable[[], list[Any]]) -> None:
 def main() -> None:
     """Record conversations, or compare the notes with those of a running broker."""
     command, *rest = sys.argv[1:]
-    if command == "record" and (why := ApacheKafka.missing()) is not None:
-        print(f"not recorded: {why}")  # noqa: T201  # a tool for the console
-    elif command == "record":
+    if command == "record":
         record_all(rest)
     else:
         bootstrap, *names = rest

@@ -1,6 +1,6 @@
 """The same conversation with Apache Kafka and with Tautolog must give the same notes.
 
-`make test` compares Tautolog with the recorded answers of Apache Kafka 4.4.0. `make nightly` compares these with a live one.
+`make test` compares Tautolog with the recorded answers of Apache Kafka 4.4.0. `make nightly-kafka` compares these with a live one.
 """
 
 from __future__ import annotations
@@ -19,8 +19,7 @@ def ours(serve_session):
 
 @pytest.fixture(scope="session")
 def live_kafka(tmp_path_factory):
-    if (why := ApacheKafka.missing()) is not None:
-        pytest.skip(f"no live Apache Kafka: {why}")
+    runner.need_kafka()
     with ApacheKafka(tmp_path_factory.mktemp("kafka"), settings=runner.SETTINGS) as running:
         yield running.bootstrap
 

@@ -11,7 +11,6 @@ import pytest
 
 from conformance import permissions, runner
 from support.permissions import GuardedBroker
-from tautolog.experiments.systems.kafka import ApacheKafka
 
 
 @pytest.mark.slow
@@ -24,7 +23,6 @@ def test_permissions_equal_those_of_kafka():
 
 @pytest.mark.nightly
 def test_recorded_permissions_equal_those_of_a_live_kafka(tmp_path):
-    if (why := ApacheKafka.missing()) is not None:
-        pytest.skip(f"no live Apache Kafka: {why}")
+    runner.need_kafka()
     for name, notes in list(permissions.run_with_kafka(tmp_path)):
         assert list(runner.differences(runner.recorded(name), notes)) == [], name

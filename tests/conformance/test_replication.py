@@ -9,10 +9,9 @@ import json
 
 import pytest
 
-from conformance import replication
+from conformance import replication, runner
 from conformance.replication import THREE, TWO
 from support.traces import validated
-from tautolog.experiments.systems.kafka import ApacheKafka
 
 
 def check(lines, topic):
@@ -44,8 +43,7 @@ def test_commit_by_a_leader_without_in_sync_followers_is_rejected():
 
 @pytest.mark.nightly
 def test_replicas_of_a_live_kafka_conform_to_the_model(tmp_path):
-    if (why := ApacheKafka.missing()) is not None:
-        pytest.skip(f"no live Apache Kafka: {why}")
+    runner.need_kafka()
     lines = replication.record(tmp_path)
     for topic in THREE, TWO:
         found = check(lines, topic)
