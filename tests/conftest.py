@@ -3,7 +3,6 @@
 import gc
 import itertools
 import os
-from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -23,14 +22,37 @@ settings.register_profile("nightly", max_examples=5000, deadline=None, suppress_
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "default"))
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """The objects of the collection stay until the end. A search for garbage among them would take a sixth of its time."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_generate_tests(metafunc):
+    """Run a test with the mark `seeds(count, quick=1)` for each `seed`. All but the first `quick` ones are nightly.
+
+    A run without nightly tests does not create these cases, because there are more of them than of all other tests.
+    """
+    if mark := metafunc.definition.get_closest_marker("seeds"):
+        quick = mark.kwargs.get("quick", 1)
+        count = quick if "not nightly" in metafunc.config.option.markexpr.split(" and ") else mark.args[0]
+        nightly = (pytest.param(seed, marks=pytest.mark.nightly) for seed in range(quick, count))
+        metafunc.parametrize("seed", [*range(quick), *nightly])
+
+
 def pytest_collection_modifyitems(items):
     """A failed test with real processes runs once more, because it depends on the load of the machine. The report lists it.
 
     All other tests are deterministic, so a failure that does not repeat is a defect, too.
     """
-    real = [Path(__file__).parent / name for name in ("interop", "conformance")]
     for item in items:
-        if any(item.path.is_relative_to(folder) for folder in real):
+        if item.nodeid.startswith(("tests/interop/", "tests/conformance/")):
             item.add_marker(pytest.mark.flaky(reruns=1))
 
 

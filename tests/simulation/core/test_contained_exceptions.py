@@ -82,7 +82,7 @@ class Bugs:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(1, 20))])
+@pytest.mark.seeds(20)
 @pytest.mark.parametrize("profile", ["cluster", "transactions", "consumer-groups", "share-groups", "streams-groups"])
 def test_guarantees_hold_with_exceptions_at_random_places(profile, seed, monkeypatch, contained):
     monkeypatch.setattr(Driver, "contain", lambda *_: None)

@@ -31,12 +31,6 @@ APIS += [(api.handlers()[1], NODE_PORT)]
 COMPACTED = {"cleanup.policy": "compact,delete", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
 
 
-def seeds(count):
-    return pytest.mark.parametrize(
-        "seed", [0, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(1, count))]
-    )
-
-
 def create(lab, name, configs):
     """Create a topic with a replica on each broker. Return its leader as an index, or None if the topic is refused."""
     given = [CreatableTopicConfig(*item) for item in configs.items()]
@@ -53,7 +47,7 @@ def assert_serves(lab):
     assert answer.responses[0].partition_responses[0].base_offset == 0
 
 
-@seeds(4)
+@pytest.mark.seeds(4)
 @pytest.mark.parametrize(("handler", "port"), APIS, ids=[f"{handler.name}-{port}" for handler, port in APIS])
 def test_each_field_of_each_api(handler, port, seed):
     """The first seed has one extreme value for each field, the others have all values in each version."""
@@ -75,7 +69,7 @@ def test_each_field_of_each_api(handler, port, seed):
         assert all(process.is_serving for process in lab.brokers) or port == NODE_PORT  # a node may refuse its peers
 
 
-@seeds(40)
+@pytest.mark.seeds(40)
 @pytest.mark.parametrize("name", CONVERSATIONS)
 def test_conversation_with_extreme_values(name, seed):
     """Some requests get an extreme value, so that it meets real members, producers and offsets. The later requests then use it."""
@@ -105,7 +99,7 @@ STORING = [
 ]
 
 
-@seeds(20)
+@pytest.mark.seeds(20)
 @pytest.mark.parametrize("name", STORING)
 def test_impossible_values_in_internal_topics(name, seed):
     """The coordinators find their own records again, with extreme numbers at random places. Then the same clients come back."""
@@ -164,7 +158,7 @@ def rounds(lab, names, odd_batches):
     assert_serves(lab)
 
 
-@seeds(15)
+@pytest.mark.seeds(15)
 @pytest.mark.parametrize("policy", ["compact", "delete", "compact,delete"])
 def test_topic_configs_at_their_limits(policy, seed):
     """The first seed has one topic for each limit. The others combine limits and odd batches, on three brokers."""
@@ -181,7 +175,7 @@ def test_topic_configs_at_their_limits(policy, seed):
         rounds(lab, names, 3 if seed else 0)
 
 
-@seeds(30)
+@pytest.mark.seeds(30)
 def test_odd_batches(seed):
     kinds = itertools.product(
         [{"cleanup.policy": "compact"}, {"cleanup.policy": "compact"}, {"cleanup.policy": "delete"}],
@@ -202,7 +196,7 @@ def broker_limits():
     return [item for item in found if item[0] not in {"node.id", "broker.id"}]
 
 
-@seeds(40)
+@pytest.mark.seeds(40)
 @pytest.mark.parametrize("part", range(16))
 def test_broker_and_group_configs_at_their_limits(part, seed):
     """The parts of a seed have each limit once. With such configs, a broker may be unable to serve. It must not fail."""

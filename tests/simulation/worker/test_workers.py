@@ -19,7 +19,6 @@ from tautolog.worker import running as worker_running
 from tautolog.worker.store.memory import MemoryStore
 
 ORDERS, CUSTOMERS = 200, 12
-SEEDS = [*range(3), *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(3, 100))]
 
 
 @pytest.fixture(autouse=True)
@@ -118,7 +117,7 @@ def play(seed, guarantee):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("guarantee", ["at-least-once", "lease", "inbox"])
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.seeds(100, quick=3)
 def test_orders_are_processed_in_order_despite_crashes(seed, guarantee):
     effects = play(seed, guarantee)
     assert effects is not None, "lost"
