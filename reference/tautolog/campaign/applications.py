@@ -72,6 +72,8 @@ class SharedState:
         """The records of the final read."""
         self.copies: dict[int, tuple[str, int]] = {}
         """Value of a copy -> the partition and the offset of the copied record."""
+        self.dead_letters = False
+        """Whether the share group has a dead-letter topic."""
         self.accepted: set[tuple[int, int]] = set()
         """The partition and the offset of each record that a member of the share group has accepted."""
 

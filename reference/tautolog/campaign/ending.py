@@ -125,7 +125,8 @@ class Ending:
         """The groups that have not finished. A group has finished if all partitions are read to their ends and committed."""
         waiting: list[str] = []
         if self.participants.share_members:
-            waiting += sharing.unfinished([one.node for one in self.participants.brokers if one.node], self.shared)
+            brokers = [one.node for one in self.participants.brokers if one.node]
+            waiting += sharing.unfinished(brokers, self.shared) or sharing.unaccounted(brokers, self.shared)
         groups: dict[str, list[MemberApplication]] = {}
         for process in self.participants.members:
             if process.node is not None:

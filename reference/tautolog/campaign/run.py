@@ -294,7 +294,8 @@ class Run:
 
     def _check_shared_records(self) -> None:
         try:
-            self._share.check()
+            read = {index: offsets for (topic, index), offsets in self.shared.read.items() if topic == sharing.TOPIC}
+            self._share.check(read if self.mix is not None and self.mix.transactions else None)
         except BrokenInvariant as error:
             raise NodeFailed(self.brokers[error.node_id - 1], error) from error
 

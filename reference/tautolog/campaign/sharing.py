@@ -44,17 +44,18 @@ def broker_settings(stream: Stream, brokers: int) -> dict[str, str]:
     }
 
 
-def group_configs(stream: Stream) -> dict[str, str]:
+def group_configs(stream: Stream, shared: SharedState) -> dict[str, str]:
     """Choose the configs of the group. In half of the runs, it has dead letters."""
+    shared.dead_letters = stream.pick([False, True])
     return {
         "share.auto.offset.reset": "earliest",
-        "errors.deadletterqueue.topic.name": stream.pick(["", DEAD_LETTERS]),
+        "errors.deadletterqueue.topic.name": DEAD_LETTERS if shared.dead_letters else "",
         "errors.deadletterqueue.copy.record.enable": "true",
     }
 
 
 def unfinished(brokers: Sequence[Broker], shared: SharedState) -> list[str]:
-    """The partitions in which the group has not reached the end, and the records that lack a dead letter."""
+    """The partitions in which the group has not reached the end."""
     led = {
         index: found.in_flight
         for broker in brokers
@@ -63,17 +64,29 @@ def unfinished(brokers: Sequence[Broker], shared: SharedState) -> list[str]:
         if (found := broker.share_fetches.leader.get(Key(GROUP, broker.image.topics[TOPIC].topic_id, index)))
     }
     waiting = []
-    for index in range(shared.topics[TOPIC]) if shared.ends else ():
-        end = shared.ends[TOPIC, index]
-        name, records = f"{GROUP} at {key_of(TOPIC, index)}", led.get(index)
+    for (topic, index), end in shared.ends.items():
+        records = led.get(index)
         start = 0 if records is None else records.start_offset
-        if start < end:
-            waiting.append(f"{name}: at {start} of {end}")
-        elif records is not None and records.limits.dead_letters:
-            finished = shared.accepted.union(*map(_dead_letters, brokers))
-            lost = [offset for offset in shared.read.get((TOPIC, index), ()) if (index, offset) not in finished]
-            waiting += [f"{name}: offset {offset} is not accepted and has no dead letter" for offset in lost]
+        if topic == TOPIC and start < end:
+            waiting.append(f"{GROUP} at {key_of(TOPIC, index)}: at {start} of {end}")
     return waiting
+
+
+def unaccounted(brokers: Sequence[Broker], shared: SharedState) -> list[str]:
+    """The accepted records that the final read lacks, and the others that lack a dead letter."""
+    if not shared.read:
+        return []
+    read = {(index, offset) for (topic, index), offsets in shared.read.items() if topic == TOPIC for offset in offsets}
+    unknown = [one for one in shared.accepted - read if one[1] < shared.ends.get((TOPIC, one[0]), 0)]
+    lost = read.difference(shared.accepted, *map(_dead_letters, brokers)) if shared.dead_letters else set()
+    return [
+        f"{GROUP} at {key_of(TOPIC, index)}: offset {offset} {text}"
+        for found, text in (
+            (unknown, "was delivered, but is no committed record"),
+            (lost, "is not accepted and has no dead letter"),
+        )
+        for index, offset in sorted(found)
+    ]
 
 
 def _dead_letters(broker: Any) -> set[tuple[int, int]]:

@@ -360,7 +360,11 @@ class Workload(Participants):
 
     def groups(self) -> dict[str, Mapping[str, str]]:
         """Choose the configs of the share group."""
-        return {sharing.GROUP: sharing.group_configs(self._stream)} if self.profile.group_protocol == "share" else {}
+        return (
+            {sharing.GROUP: sharing.group_configs(self._stream, self.shared)}
+            if self.profile.group_protocol == "share"
+            else {}
+        )
 
     def topics(self) -> dict[str, tuple[int, Mapping[str, str]]]:
         """Choose the configs of the workload's topics: small segments, dense indexes, or defaults."""

@@ -10,7 +10,7 @@ If a leader has no answer to a write, the state that the next leader reads shows
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -159,10 +159,15 @@ class ShareTrace:
         broker.share_fetches.leader.begin, broker.share_coordinator.read = observed, observed_read
         return broker
 
-    def check(self) -> None:
-        """Raise `BrokenInvariant` unless the model allows the events of each record."""
-        for terms in self._terms.values():
+    def check(self, records: Mapping[int, Container[int]] | None = None) -> None:
+        """Raise `BrokenInvariant` unless the model allows the events of each record.
+
+        `records` has the offsets of each partition's records, if other offsets are markers or aborted.
+        """
+        for key, terms in self._terms.items():
             for offset in _offsets(terms):
+                if records is not None and offset not in records.get(key.partition, ()):
+                    continue
                 if rejected := _rejected(terms, offset):
                     raise rejected
 

@@ -58,13 +58,9 @@ _GROUPS: Final = {
 
 def rules_of(mix: Mix) -> str:
     """The rules of the checkers for a mix. They allow only what Kafka allows with these features."""
-    allowed = []
-    if Feature.GROUP_EXPIRY in mix:  # a group that has lost its offsets begins again
-        allowed += ["committed-offset-regression", "nonmonotonic-poll"]
-    if Feature.PRODUCER_EXPIRY in mix:  # a broker that has forgotten a producer takes its retry as a new batch
-        allowed += ["duplicate"]
     rules = "simulated-transactions" if mix.transactions else "simulation"
-    return f"{rules},allow={'+'.join(allowed)}" if allowed else rules
+    # a group that has lost its offsets begins again; a check in the brokers says whether it was allowed to lose them
+    return f"{rules},allow=committed-offset-regression+nonmonotonic-poll" if Feature.GROUP_EXPIRY in mix else rules
 
 
 class Swarm(Participants):
@@ -80,7 +76,8 @@ class Swarm(Participants):
         self._replacements: dict[str, tuple[list[ClientProcess], Make]] = {}
         shared.topics = {COPIED: self._stream(COPIED).pick([2, 2, 1, 3]), COPIES: 1}
         shared.unique_keys = Feature.COMPACTION in mix
-        shared.filled = [(COPIES, 0)] * (Feature.COMPACTION in mix) + [(EXPIRING, 0)] * (Feature.RETENTION in mix)
+        shared.filled = [(EXPIRING, 0)] * (Feature.RETENTION in mix)
+        shared.filled += [(COPIES, 0)] * (Feature.COMPACTION in mix or Feature.PRODUCER_EXPIRY in mix)
 
     def _stream(self, name: str) -> Stream:
         return self.world.choices.stream(f"workload/{name}")
@@ -97,7 +94,7 @@ class Swarm(Participants):
         if Feature.SHARE_GROUP not in self.mix:
             return {}
         isolation = {"share.isolation.level": "read_committed"} if self.mix.transactions else {}
-        return {sharing.GROUP: sharing.group_configs(self._stream(sharing.GROUP)) | isolation}
+        return {sharing.GROUP: sharing.group_configs(self._stream(sharing.GROUP), self.shared) | isolation}
 
     def faults(self, after_ms: int) -> list[Fault]:
         """Choose the faults of these processes."""
@@ -209,7 +206,8 @@ class Swarm(Participants):
 
     def _sender(self, name: str) -> Make:
         stream, timeout = self._stream(name), self._timeout_ms
-        idempotent = name == "producer-1" or stream.happens(500_000)
+        # a broker that has forgotten a producer takes its retry as a new batch, so then only the filler is idempotent
+        idempotent = Feature.PRODUCER_EXPIRY not in self.mix and (name == "producer-1" or stream.happens(500_000))
         options = self._producing(stream) | {
             "idempotent": idempotent,
             "max_in_flight": stream.between(1, 5) if idempotent else 1,

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
+from tautolog.campaign import sharing
 from tautolog.campaign.applications import (
     Application,
     FinalReader,
@@ -199,8 +200,9 @@ class SwarmEnding(Ending):
 
     def _read(self, turn: int) -> None:
         """Write to the leaders, and read all their records. They must have all that the leaders before them had."""
-        copied = COPIED if Feature.COPYING in self._mix else None  # no copier runs any more
-        self._write([partition for partition in self.shared.partitions() if partition[0] != copied])
+        # the clients that must process each record of this topic are dead
+        closed = COPIED if Feature.COPYING in self._mix or Feature.SHARE_GROUP in self._mix else None
+        self._write([partition for partition in self.shared.partitions() if partition[0] != closed])
         self._until(self._cluster_rests, self._know_ends)
         application = partial(FinalReader, ends=dict(self.shared.ends), earlier=self.shared.read if turn else None)
         process = self._start(f"final-reader-{turn + 1}", Consumer, application, **self._reading)
@@ -209,6 +211,8 @@ class SwarmEnding(Ending):
         process.kill()
         if differences := reader.differences():
             raise _Unfinished(differences)
+        if self.participants.share_members and (lost := sharing.unaccounted(self._brokers(), self.shared)):
+            raise _Unfinished(lost)
 
     # what the brokers know
 

@@ -17,7 +17,7 @@ from tautolog.sim.choices import Choices
 
 
 class Feature(StrEnum):
-    """Something that the clients or the brokers of a run do. Each run has an idempotent producer."""
+    """Something that the clients or the brokers of a run do. Each run has a producer."""
 
     READER = "reader"
     """A consumer without a group."""

@@ -240,6 +240,9 @@ class Consumer(ClusterClient):
         records = self.fetcher.drain(max_records)
         for record in records:
             self._reached[record.topic, record.partition] = record.offset + 1
+        for partition, position in self.positions.items() if self.fetcher.skipped else ():
+            if position.next_offset > self._reached.get(partition, 0):
+                self._reached[partition] = position.next_offset
         self._advance()
         return records
 

@@ -114,6 +114,8 @@ class Fetcher:
         self.out_of_range: list[TopicPartition] = []
         """Partitions with a position that the broker does not have. The consumer takes them from here, and resets them."""
         self.errors: list[tuple[TopicPartition, int, str]] = []
+        self.skipped = False
+        """Whether a batch had no record at its end, because of a transaction or compaction. Then positions move without records."""
         self.rack = ""
         """The consumer's rack, as Kafka's client.rack."""
         self.max_partition_bytes = max_partition_bytes
@@ -303,6 +305,7 @@ class Fetcher:
             for first, consumed in unpack(topic, partition, data.records or b"", data.aborted_transactions or []):
                 position.buffered += [record for record in consumed if record.offset >= position.fetch_offset]
                 position.fetch_offset = max(position.fetch_offset, first)
+                self.skipped = self.skipped or not consumed or consumed[-1].offset + 1 < first
         except RecordsError as error:
             self.errors.append(((topic, partition), int(ErrorCode.CORRUPT_MESSAGE), str(error)))
             position.not_before_ms = self.client.now.monotonic_ms + _RETRY_MS
