@@ -103,6 +103,8 @@ def run_plan(plan: Plan, watch: Watch | None = None) -> Result:
     result = run.execute()
     settings = {**plan.settings, "tautolog": __version__}
     ran = attrs.evolve(plan, faults=result.plan.faults, settings=settings, digest=result.digest)
+    if profile.swarm:  # a feature can depend on others, on the brokers and on `fsync`, and a client on a feature
+        ran = attrs.evolve(ran, workload=result.plan.workload)
     return attrs.evolve(result, plan=ran.with_checksums())
 
 

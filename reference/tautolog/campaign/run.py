@@ -94,6 +94,12 @@ class Result(OldResult):
     """The plan that runs this again."""
     traces: dict[str, bytes] = attrs.field(factory=dict)
     """The name of each model, and the trace of its events. Empty if the run was not traced."""
+    struck: Sequence[Fault] = ()
+    """The faults that have begun, each with its real time and its machines."""
+    handlers: Collection[str] = ()
+    """The handlers of requests that have run. Only `tautolog.campaign.coverage` measures them."""
+    lines: Mapping[str, Collection[int]] = attrs.field(factory=dict)
+    """In the same way, the lines that have run in each loaded file of the core."""
 
     @property
     def outcome(self) -> Outcome:
@@ -344,6 +350,7 @@ class Run:
             faults=dict(sorted(Counter(fault.kind for fault in self.nemesis.struck).items())),
             reached=tuple(sorted(self.reached)),
             verdict=verdict,
+            struck=tuple(self.nemesis.struck),
             plan=Plan(
                 self.seed,
                 self.nemesis.due,

@@ -14,7 +14,7 @@ from tautolog_spec.bugs import find_bug
 
 def render_page(watch: Watch, result: Result, title: str) -> str:
     """The page of a run that was watched."""
-    summary = _sentence(result) + "".join(map(_protection, result.plan.without))
+    summary = _sentence(result) + _features(result) + "".join(map(_protection, result.plan.without))
     return render_scene(build_scene(watch, result), title, result.verdict.outcome, summary)
 
 
@@ -28,6 +28,11 @@ def _sentence(result: Result) -> str:
     guarantee = broken_guarantee(result.verdict)
     broken = "" if guarantee is None else f'<p class="soft">Broken guarantee: {plain(guarantee)}.</p>'
     return f'<p class="what">{plain(result.verdict.reason)}</p>{broken}'
+
+
+def _features(result: Result) -> str:
+    features = result.plan.workload.get("features")
+    return f'<p class="soft">Features: {plain(", ".join(features))}.</p>' if features else ""
 
 
 def _protection(fix: str) -> str:

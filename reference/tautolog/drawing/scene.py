@@ -74,7 +74,11 @@ class Result(Protocol):
 
     @property
     def plan(self) -> Plan:
-        """The seed, the faults and the protections that were off."""
+        """The seed, the workload and the protections that were off."""
+
+    @property
+    def struck(self) -> Sequence[Fault]:
+        """The faults that have begun, each with its real time and its machines."""
 
     @property
     def virtual_ms(self) -> int:
@@ -86,7 +90,7 @@ def build_scene(watch: Watch, result: Result) -> Scene:
     history = read_lines(result.history, Problems(f"seed {result.plan.seed}"))
     end_ns = _end(history)
     findings = [*_operations(history, result, watch.clients), *_violation(result, end_ns)]
-    scene = watched_scene(watch, result.plan.faults, end_ns, findings)
+    scene = watched_scene(watch, result.struck, end_ns, findings)
     return attrs.evolve(scene, focus=_focus(scene.logs, result))
 
 
@@ -169,11 +173,12 @@ def _down(watch: Watch, end_ns: int) -> Iterator[tuple[str, int, int]]:
 def _faults(faults: Iterable[Fault], end_ns: int) -> Iterator[Moment]:
     for fault in faults:
         begin = fault.at_ms * MILLISECOND
-        until = begin + fault.for_ms * MILLISECOND
-        length = f" for {fault.for_ms / 1000:g} s" if fault.for_ms else ""
+        until = end_ns if fault.lasting else begin + fault.for_ms * MILLISECOND
+        length = ", lasting" if fault.lasting else f" for {fault.for_ms / 1000:g} s" if fault.for_ms else ""
+        event = f", on {fault.on}" if fault.on else ""
         note = FAULTS[fault.kind].text.replace("`amount`", str(fault.amount))
         if begin <= end_ns:
-            text = f"{fault.kind}: {' and '.join(fault.target)}{length}"
+            text = f"{fault.kind}: {' and '.join(fault.target)}{length}{event}"
             yield Moment(begin, "fault", text, fault.target, note, min(until, end_ns))
         if FAULTS[fault.kind].layer != "process" and begin < until < end_ns:
             yield Moment(until, "end", f"{fault.kind} ends: {' and '.join(fault.target)}", fault.target)
