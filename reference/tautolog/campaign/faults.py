@@ -82,7 +82,7 @@ class Nemesis:
     """
 
     def __init__(
-        self, world: World, recorder: Recorder, plan: Sequence[Fault], allows: Callable[[Fault], bool] = lambda _: True
+        self, world: World, recorder: Recorder, plan: Sequence[Fault], allows: Callable[[Fault], bool] | None = None
     ) -> None:
         self.world = world
         self.recorder = recorder
@@ -104,7 +104,7 @@ class Nemesis:
         return {fault.target[0] for fault, _ in self._ends if fault.lasting}
 
     def _begin(self, fault: Fault) -> None:
-        if not self._allows(fault):
+        if self._allows is not None and not self._allows(fault):
             return
         self.struck.append(fault)
         value = fault.as_json()

@@ -30,7 +30,9 @@ from tautolog.campaign.step_invariants import with_checked_steps
 from tautolog.campaign.swarm import settings
 from tautolog.campaign.swarm.clients import Swarm, rules_of
 from tautolog.campaign.swarm.ending import SwarmEnding
+from tautolog.campaign.swarm.faults import prepare_world
 from tautolog.campaign.swarm.features import Mix, draw_mix
+from tautolog.campaign.swarm.tolerance import Tolerance
 from tautolog.campaign.workload import Workload
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
@@ -173,6 +175,7 @@ class Run:
             self._checks = [*steps.checks(self.world, mix), *loading.checks(self.world, mix)]
             self._limits = settings.limits(choices, mix)
             self.participants = Swarm(self.world, self.shared, mix, partial(self._watched, make_broker))
+            prepare_world(self.world, [broker.name for broker in self.participants.brokers])
         self.participants.wanted = clients
         self.brokers = [broker.name for broker in self.participants.brokers]
         self.world.on_report = self._reported
@@ -278,7 +281,8 @@ class Run:
         missing = {name for fault in self._plan for name in fault.target if name[0] != "@"} - self.world.machines.keys()
         if missing:
             raise PlanError(f"has a fault of {min(missing)}, which is not in the run")
-        self.nemesis = Nemesis(self.world, self.recorder, self._plan)
+        allows = None if self.mix is None else Tolerance(self.world, self.mix)
+        self.nemesis = Nemesis(self.world, self.recorder, self._plan, allows)
         for process in self.participants.clients:
             process.start()
         last_ms = max((fault.at_ms + fault.for_ms for fault in self._plan), default=0)

@@ -18,6 +18,7 @@ from tautolog.core.ports import StorageError
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.records import VoterEndpoint
 from tautolog.core.quorum.voter_changes import add_voter, remove_voter
+from tautolog.sim import damage
 from tautolog.sim.disk import Operation
 from tautolog.sim.machine import Machine
 from tautolog.sim.network import Link
@@ -26,7 +27,7 @@ from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 
-OPTIONAL: Final = {"on": "", "skip": 0, "delay_us": 0, "lasting": False}
+OPTIONAL: Final = {"on": "", "skip": 0, "delay_us": 0, "lasting": False, "repairable": False}
 """The fields that a plan has only if they differ from these values. So the checksums of plans without them stay the same."""
 LASTING: Final = ("kill", "power-off", "cut", "cut-one-way", "isolate")
 """The kinds of faults that can last."""
@@ -49,6 +50,8 @@ class Fault:
     """The time from the trigger to the fault."""
     lasting: bool = False
     """Whether the fault has no end. Then `for_ms` means nothing."""
+    repairable: bool = False
+    """Whether bit rot or a misdirected write damages only what the broker guarantees to notice (`tautolog.sim.damage`)."""
 
     def as_json(self) -> dict[str, Any]:
         """The fields, in the form that plans and histories use."""
@@ -344,12 +347,27 @@ def _end_disk_errors(world: World, fault: Fault) -> None:
 
 
 def _rot_reads(world: World, fault: Fault) -> None:
-    _machine(world, fault).disk.rot_reads("*.log", times=max(1, fault.amount))
+    disk, process = _machine(world, fault).disk, world.processes.get(fault.target[0])
+    if not fault.repairable:
+        disk.rot_reads("*.log", times=max(1, fault.amount))
+        return
+
+    def where(data: bytes) -> int | None:
+        # A broker that opens a log cuts it at a wrong checksum. Unless its machine has crashed, nobody learns of this loss.
+        if isinstance(process, ServerProcess) and process.is_serving and not process.node.replicas.opening:
+            return damage.byte_of_a_record(data, fault.at_ms + len(data))
+        return None
+
+    disk.rot_reads(damage.PARTITION_LOGS, times=max(1, fault.amount), where=where)
 
 
 def _rot(world: World, fault: Fault) -> None:
     """Flip one stored bit of a log. `amount` chooses it among the bytes of all logs."""
     disk = _machine(world, fault).disk
+    if fault.repairable:
+        if not _machine(world, fault).has_power:
+            damage.flip_stored_bit(disk, fault.amount)
+        return
     logs = [
         f"{folder}{name}" for folder in disk.list("") for name in disk.list(folder.rstrip("/")) if name[-4:] == ".log"
     ]
@@ -365,7 +383,11 @@ def _rot(world: World, fault: Fault) -> None:
 
 
 def _misdirect(world: World, fault: Fault) -> None:
-    _machine(world, fault).disk.misdirect("*.log", times=max(1, fault.amount))
+    machine = _machine(world, fault)
+    if not fault.repairable:
+        machine.disk.misdirect("*.log", times=max(1, fault.amount))
+    elif not machine.has_power:
+        damage.misdirect_last_write(machine.disk, fault.at_ms)
 
 
 _KINDS: Final = (

@@ -35,6 +35,8 @@ Callback = Callable[..., object]
 
 TURN_NS: Final = 30 * MICROSECOND
 """The duration of one turn of a loop. Without it, a program that waits in a busy loop would stop the time."""
+LONG_STEP_NS: Final = 1000 * MICROSECOND
+"""Work that is shorter takes no time. Each delay costs some events, and the core's clock shows only milliseconds."""
 RESOLUTION_S: Final = 1e-9
 UPTIME_S: Final = 1000
 """The time on the loop's clock when a machine starts. Some programs read a time near 0 as "never"."""
@@ -111,7 +113,9 @@ class SimLoop(SocketLoop):
         self._armed_ns = -1
         self._turn_due = False
         self._inside = False
-        self._paused = False
+        self._paused = False  # because it is stopped or busy
+        self._stopped = self._busy = False
+        self._work_began_ns = self._work_ends_ns = 0
         self._parked = False
         self._closed = False
         self._numbers = 0
@@ -244,12 +248,33 @@ class SimLoop(SocketLoop):
 
     def pause(self) -> None:
         """Run nothing until `resume`."""
-        self._paused = True
+        self._paused = self._stopped = True
 
     def resume(self) -> None:
         """Continue. Timers that became due in the meantime run first."""
-        self._paused = False
-        if self._parked:
+        self._stopped = False
+        self._continue()
+
+    def occupy(self, work_ns: int) -> None:
+        """The current turn computes for `work_ns` more. The next turn waits for that."""
+        now_ns = self.scheduler.now_ns
+        if now_ns != self._work_began_ns and not self._busy:
+            self._work_began_ns = self._work_ends_ns = now_ns
+        self._work_ends_ns += work_ns
+        if not self._busy and self._work_ends_ns - now_ns >= LONG_STEP_NS:
+            self._paused = self._busy = True
+            self.scheduler.at(self._work_ends_ns, self._work_ended)
+
+    def _work_ended(self, _: None) -> None:
+        if self._work_ends_ns > self.scheduler.now_ns:
+            self.scheduler.at(self._work_ends_ns, self._work_ended)
+        else:
+            self._busy = False
+            self._continue()
+
+    def _continue(self) -> None:
+        self._paused = self._stopped or self._busy
+        if self._parked and not self._paused:
             self._parked = False
             self.scheduler.after(0, self.turn)
 

@@ -290,6 +290,8 @@ class Network:
         """Called with the bytes that have reached the other machine."""
         self.observers: list[Callable[[Pipe, bytes], None]] = []
         """Each is called like `on_sent`."""
+        self.bandwidth = 0
+        """The bytes a second of each link that is used for the first time. 0 is unlimited."""
         self.unreachable: dict[str, None] = {}
         """The machines whose new links begin with a cut that stays."""
         self.connections: dict[int, Connection] = {}
@@ -306,6 +308,7 @@ class Network:
         link = self._links.get((source, target))
         if link is None:
             link = Link(source, target, self._choices.stream(f"network/{source}>{target}"))
+            link.bandwidth = self.bandwidth
             self._prepare(link)
             link.cut = link.stays_cut = source != target and (source in self.unreachable or target in self.unreachable)
             self._links[source, target] = link

@@ -153,6 +153,8 @@ class Membership:
                 self.coordinator = Destination(told.host, told.port, "group")
                 self._attempt = 0
                 return
+        elif self._attempt > 2:  # this broker may never answer again, and the search for metadata finds another one
+            self.client.refresh_soon()
         self._pause()
 
     def coordinator_lost(self) -> None:

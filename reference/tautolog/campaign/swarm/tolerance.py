@@ -1,0 +1,90 @@
+"""Decides which faults a cluster must survive. The nemesis of `swarm` leaves the others out.
+
+That cannot be decided when a plan is drawn, because events and roles choose the machines. It also keeps each plan within the guarantees
+that shrinking or a campaign makes from another one.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tautolog.campaign.swarm.features import Mix
+from tautolog.net.node import Fsync
+from tautolog.sim.faults import Fault
+from tautolog.sim.server_process import ServerProcess
+from tautolog.sim.world import World
+
+_DESTROY: Final = ("wipe", "bit-rot", "misdirected-write")
+"""These faults lose synced records."""
+_CRASH: Final = ("power-off", "sync-error")
+"""These lose the records that are not synced."""
+_NO_EPOCH: Final = ("write-error", "disk-full")
+"""These can keep a broker from storing its epoch, so that its next start counts as unclean."""
+
+
+class Tolerance:
+    """Call it with each fault that is about to strike. If it returns True, the fault must strike."""
+
+    def __init__(self, world: World, mix: Mix) -> None:
+        self._mix = mix
+        self._brokers = {name: one for name, one in world.processes.items() if isinstance(one, ServerProcess)}
+        self._unclean: dict[str, int] = {}
+        """The brokers that are not in sync again after an unclean shutdown, each with the run that it has ended."""
+        self._lossy: set[str] = set()
+        """Those of them that may lack acknowledged records."""
+        self._not_voting: str | None = None
+        """The broker that the quorum has lost for good: it has a new disk, or a lasting fault."""
+        self._voters_changed = False
+
+    def __call__(self, fault: Fault) -> bool:
+        """Whether the guarantees still hold after this fault."""
+        if fault.target[0] not in self._brokers:
+            return True
+        if not (self._keeps_a_majority(fault) and self._keeps_the_records(fault)):
+            return False
+        if fault.lasting or fault.kind == "wipe":
+            self._not_voting = fault.target[0]
+        self._voters_changed |= fault.kind == "remove-voter"
+        return True
+
+    def _keeps_a_majority(self, fault: Fault) -> bool:
+        """Whether a majority of the voters works after the faults. A broker with a new disk is not the voter that it was."""
+        host = fault.target[0]
+        if fault.kind == "remove-voter":
+            return self._not_voting in {None, host}
+        if fault.lasting or fault.kind == "wipe":
+            return len(self._brokers) >= 3 and not self._voters_changed and self._not_voting in {None, host}
+        return True
+
+    def _keeps_the_records(self, fault: Fault) -> bool:
+        """Whether a replica with all committed records stays eligible.
+
+        With `min.insync.replicas` of 2, this is guaranteed for one unclean shutdown at a time (KIP-966). After two, the last leader
+        leads again. That is right only if it has lost nothing.
+        """
+        host = fault.target[0]
+        process = self._brokers[host]
+        lossy = fault.kind in _DESTROY or (fault.kind in _CRASH and self._mix.fsync is not Fsync.ALWAYS)
+        # a broker that ends during its registration does not know its new epoch, so its next start counts as unclean
+        joining = fault.kind in {"kill", "stop"} and process.is_alive and not process.is_serving
+        if not (lossy or joining or fault.kind in _CRASH + _NO_EPOCH):
+            return True
+        for name in [name for name, run in self._unclean.items() if _in_sync_again(self._brokers[name], run)]:
+            del self._unclean[name]
+            self._lossy.discard(name)
+        if lossy and int(self._mix.settings.get("min.insync.replicas", "1")) < 2:
+            return False
+        if (lossy or self._lossy) and self._unclean.keys() - {host}:
+            return False
+        self._unclean[host] = process.runs if lossy or fault.kind not in _NO_EPOCH else process.runs - 1
+        if lossy:
+            self._lossy.add(host)
+        return True
+
+
+def _in_sync_again(process: ServerProcess, ended_run: int) -> bool:
+    if process.runs <= ended_run or not process.is_serving:
+        return False
+    node_id = process.node.node_id
+    states = (state for topic in process.node.image.topics.values() for state in topic.partitions)
+    return all(node_id in state.isr for state in states if node_id in state.replicas)
