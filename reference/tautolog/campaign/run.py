@@ -172,7 +172,7 @@ class Run:
         if mix is None:
             self.participants = Workload(self.world, self.shared, profile, self.fsync, make_broker, configs, members)
         else:
-            self._checks = [*steps.checks(self.world, mix), *loading.checks(self.world, mix)]
+            self._checks = [*steps.checks(self.world, mix), *loading.checks()]
             self._limits = settings.limits(choices, mix)
             self.participants = Swarm(self.world, self.shared, mix, partial(self._watched, make_broker))
             prepare_world(self.world, [broker.name for broker in self.participants.brokers])

@@ -344,7 +344,8 @@ class ProducerStates:
         known.coordinator_epoch = coordinator_epoch
         known.current_txn_first_offset = current_txn_first_offset
         if last_offset >= 0:
-            first_sequence = last_sequence - delta & MAX_SEQUENCE
+            # the batches of a group coordinator have no sequence numbers
+            first_sequence = NO_SEQUENCE if last_sequence < 0 else last_sequence - delta & MAX_SEQUENCE
             known.batches.append(
                 ProducerBatch(first_sequence, last_sequence, last_offset - delta, last_offset, timestamp)
             )

@@ -39,6 +39,13 @@ def five():
     return states(*(batch(sequence, 2, offset=100 + sequence) for sequence in range(0, 10, 2)))
 
 
+def test_snapshot_keeps_a_batch_without_sequence_numbers():
+    """A group coordinator writes such batches for the offsets in a transaction."""
+    live, loaded = states(batch(-1, 3, transactional=True)), ProducerStates()
+    assert loaded.load(live.encode())
+    assert loaded.producers[7].batches == live.producers[7].batches == [ProducerBatch(-1, -1, 0, 2, 1000)]
+
+
 class TestCheck:
     @pytest.mark.parametrize("sequence", [0, 5])
     def test_unknown_producer_may_start_with_any_sequence(self, sequence):

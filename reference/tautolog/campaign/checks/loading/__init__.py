@@ -1,0 +1,20 @@
+"""State that is loaded from a snapshot or a log equals the live state, and a load sets all timers that this state needs.
+
+A broker that forgets to store or to restore something does harm only after a restart, and only if a client needs just this state then.
+These checks need no restart: they run the shipped loading code beside the live broker, on a copy of its files, and compare all fields.
+They change nothing in the run.
+"""
+
+from __future__ import annotations
+
+from tautolog.campaign.checks import Check
+from tautolog.campaign.checks.loading.coordinators import CoordinatorsLoad
+from tautolog.campaign.checks.loading.logs import LogsLoad
+from tautolog.campaign.checks.loading.metadata import MetadataLoads
+from tautolog.campaign.checks.loading.share_partitions import SharePartitionsLoad
+from tautolog.campaign.checks.loading.timers import TimersAreSet
+
+
+def checks() -> list[Check]:
+    """Return the checks for one run."""
+    return [TimersAreSet(), CoordinatorsLoad(), SharePartitionsLoad(), MetadataLoads(), LogsLoad()]

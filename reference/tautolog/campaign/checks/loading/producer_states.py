@@ -1,0 +1,79 @@
+"""The part of the producer states that two logs with the same batches must have in common.
+
+Two things depend on the history of a replica. Each one forgets idle producers at its own time. And a log that has deleted segments knows
+their batches only until it must scan the others again.
+"""
+
+# ruff: noqa: SLF001  # these checks compare private state
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from copy import copy
+
+from tautolog.core.log.aborted import AbortedIndex
+from tautolog.core.log.log import Log
+from tautolog.core.log.producers import Producer, ProducerStates
+
+
+def normal_states(live: Log, loaded: Log, expired: Collection[int]) -> tuple[dict[str, object], dict[str, object]]:
+    """Return the two values to compare. `expired` are the producers that a replica may have forgotten."""
+    logs = live, loaded
+    start = max(log.start_offset for log in logs)
+    first = max((log.segments[0].base_offset if log.segments else log.start_offset) for log in logs)
+    committed = max(log.high_watermark for log in logs)
+    one, other = (_normal(log.producers, expired, start, committed) for log in logs)
+    if first:
+        _forget_deleted(one, other, start)
+    return {"producers": one}, {"producers": other}
+
+
+def _normal(states: ProducerStates, expired: Collection[int], start: int, committed: int) -> ProducerStates:
+    normal = copy(states)
+    normal.changed = False  # says whether the next checkpoint needs a snapshot
+    normal.producers = {key: _producer(known) for key, known in states.producers.items() if key not in expired}
+    # A recovery keeps the aborted transactions below the start offset until the next deletion. No fetch asks for them.
+    normal.aborted = [ended for ended in states.aborted if ended.last_offset >= start]
+    if len(normal.aborted) < len(states.aborted):
+        normal._index = AbortedIndex(normal.aborted)
+    else:
+        normal._index = copy(states._index)
+        normal._index._by_length = {bits: group for bits, group in states._index._by_length.items() if group}
+    # An ended transaction holds back the last stable offset only until its marker is committed.
+    normal._ended = type(states._ended)(ended for ended in states._ended if ended[0] >= committed)
+    return normal
+
+
+def _producer(known: Producer) -> Producer:
+    normal = copy(known)
+    normal.encoded = None  # a cache
+    if (
+        known.coordinator_epoch >= 0
+    ):  # Kafka's snapshot has one timestamp for the last batch and for the marker after it
+        normal.batches = [batch._replace(timestamp=-1) for batch in known.batches]
+    return normal
+
+
+def _forget_deleted(one: ProducerStates, other: ProducerStates, start: int) -> None:
+    """Remove all that only batches below `start` can tell."""
+    pair = one, other
+    old = {key for states in pair for key, offset in states._open.items() if offset < start}
+    for key in list(one.producers | other.producers):
+        found = [states.producers[key] for states in pair if key in states.producers]
+        for known in found:
+            known.batches = [batch._replace(timestamp=-1) for batch in known.batches if batch.last_offset >= start]
+            if key in old or any(each.coordinator_epoch < 0 for each in found):
+                known.coordinator_epoch = -1
+            if key in old:
+                known.current_txn_first_offset = -1
+        if len(found) == 1 and not found[0].batches:
+            for states in pair:
+                states.producers.pop(key, None)
+    markers = {ended.last_offset for states in pair for ended in states.aborted if ended.first_offset < start}
+    held = any(first < start for states in pair for _, first in states._ended)
+    for states in pair:
+        states._open = type(states._open)(item for item in states._open.items() if item[0] not in old)
+        if markers:
+            states.forget_aborted(markers)
+        if held:
+            states._ended.clear()

@@ -1,0 +1,104 @@
+"""The checks that compare loaded state with live state find state that is lost, name it, and change nothing in a run."""
+
+import json
+import re
+from collections import OrderedDict
+
+import attrs
+import pytest
+
+from support.injected_bugs.loading import BUGS
+from tautolog.campaign.checks import loading
+from tautolog.campaign.checks.loading.comparison import Comparison, Rules
+from tautolog.campaign.checks.loading.sampling import Candidate, Sampler
+from tautolog.campaign.profiles import PROFILES
+from tautolog.campaign.run import Run
+from tautolog.campaign.swarm.features import Feature, draw_mix
+from tautolog.core.broker import Broker
+from tautolog.net.node import Fsync
+from tautolog.sim.choices import Seeded
+
+
+def run_with_checks(profile, seed):
+    """Run a seed of a profile that has no such checks of its own, so that no other check reports the bug first."""
+    checks = loading.checks()
+
+    def make_broker(disk, *arguments, **options):
+        broker = Broker(disk, *arguments, **options)
+        for check in checks:
+            check.watch(broker, disk)
+        return broker
+
+    run = Run(Seeded(seed), PROFILES[profile], Fsync.ALWAYS, seed=seed, make_broker=make_broker)
+    run._checks = checks
+    return run.execute()
+
+
+def failure(result):
+    failed = [json.loads(line) for line in result.history.splitlines() if b'"f":"failed"' in line]
+    return failed[0]["value"] if failed else ""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "bug", [pytest.param(bug, id=name, marks=pytest.mark.nightly if bug.slow else ()) for name, bug in BUGS.items()]
+)
+def test_lost_state_is_found_and_named(monkeypatch, bug):
+    bug.inject(monkeypatch)
+    texts = (failure(run_with_checks(bug.profile, seed)) for seed in range(1, 21))
+    assert re.search(bug.message, next(filter(None, texts), "no run has failed"))
+
+
+@pytest.mark.slow
+def test_checks_change_nothing_in_a_run(monkeypatch):
+    def run():
+        features = Feature.COPYING, Feature.SHARE_GROUP, Feature.COMPACTION, Feature.RETENTION
+        mix = draw_mix(Seeded(1), features=features, brokers=1, seconds=2)
+        return Run(Seeded(1), PROFILES["swarm"], None, seed=1, mix=mix).execute()
+
+    checked = run()
+    monkeypatch.setattr(loading, "checks", list)
+    assert not failure(checked)
+    assert checked.digest == run().digest
+
+
+class Part:
+    __slots__ = ("cache", "owner", "values")
+
+    def __init__(self, values, cache=None):
+        self.values, self.cache, self.owner = values, cache, self
+
+
+@attrs.define(slots=False, eq=False)
+class Whole:
+    parts: dict
+
+
+def difference(live, loaded):
+    found = Comparison(Rules(volatile={Part: ["cache"]})).difference(live, loaded)
+    return found and found.text("the whole", "after a load")
+
+
+def test_comparison_names_the_field_and_both_values():
+    live, loaded = Whole({"a": Part([1, 2])}), Whole({"a": Part([1, 3])})
+    assert difference(live, loaded) == "the whole: parts['a'].values[1] is 2, but 3 after a load"
+    assert difference(live, Whole({})) == "the whole: parts['a'] is a Part, but absent after a load"
+
+
+def test_comparison_skips_only_the_fields_that_a_rule_names():
+    live, loaded = Whole({"a": Part([], cache=1)}), Whole({"a": Part([], cache=2)})
+    assert difference(live, loaded) is None
+    live.added_later = 7
+    assert difference(live, loaded) == "the whole: added_later is 7, but absent after a load"
+
+
+def test_only_an_ordered_table_must_keep_its_order():
+    assert difference({1: Part([]), 2: 0}, {2: 0, 1: Part([])}) is None
+    assert difference(OrderedDict({1: 0, 2: 0}), OrderedDict({2: 0, 1: 0}))
+
+
+def test_sampler_keeps_its_budget_and_gives_each_candidate_a_turn():
+    sampler, checked = Sampler(100), []
+    for look in range(90):
+        sampler.look(Candidate(name, look, None, lambda name=name: checked.append(name) or 1000) for name in "abc")
+    assert "".join(checked) == "abcabcabc"
