@@ -26,7 +26,7 @@ from tautolog.campaign.swarm import settings
 from tautolog.campaign.swarm.faults import draw_faults
 from tautolog.campaign.swarm.features import Feature, Mix
 from tautolog.campaign.swarm.housekeeping import EXPIRING, FillingApplication, MovingApplication, TailingApplication
-from tautolog.campaign.swarm.operators import add_operators
+from tautolog.campaign.swarm.operators.crew import Crew
 from tautolog.campaign.transactional import (
     COPIED,
     COPIES,
@@ -78,6 +78,7 @@ class Swarm(Participants):
         shared.unique_keys = Feature.COMPACTION in mix
         shared.filled = [(EXPIRING, 0)] * (Feature.RETENTION in mix)
         shared.filled += [(COPIES, 0)] * (Feature.COMPACTION in mix or Feature.PRODUCER_EXPIRY in mix)
+        self.crew = Crew(self, mix)
 
     def _stream(self, name: str) -> Stream:
         return self.world.choices.stream(f"workload/{name}")
@@ -125,7 +126,7 @@ class Swarm(Participants):
         if Feature.REASSIGNMENT in mix or Feature.RETENTION in mix:
             moving = partial(MovingApplication, mix=mix)
             self.add(self.others, "mover", self.client(Admin, moving, request_timeout_ms=3 * timeout))
-        add_operators(self, mix)
+        self.crew.populate()
 
     def _several(self, role: list[ClientProcess], kind: str, counts: list[int], choose: Callable[[str], Make]) -> None:
         for number in range(1, self._stream(kind).pick(counts) + 1):

@@ -105,6 +105,7 @@ class SwarmEnding(Ending):
                 self._lead(turn)
                 self._read(turn)
             self._until(self._groups_are_empty, self._applications_rest, self._cluster_rests)
+            self._until(self._swarm.crew.unfinished, self._cluster_rests)
         except _Unfinished as unfinished:
             return unfinished.waiting
         return []

@@ -37,6 +37,9 @@ class Feature(StrEnum):
     REASSIGNMENT = "reassignment"
     ADMIN = "admin"
     """Operators send admin requests."""
+    LOGINS = "logins"
+    """Clients log in with SASL, and need ACLs."""
+    QUOTAS = "quotas"
     OLD_VERSIONS = "old-versions"
     GROUP_EXPIRY = "group-expiry"
     """Offsets and groups expire."""
@@ -63,6 +66,8 @@ _PER_MILLION: Final = {
     Feature.RETENTION: 350_000,
     Feature.REASSIGNMENT: 250_000,
     Feature.ADMIN: 400_000,
+    Feature.LOGINS: 150_000,
+    Feature.QUOTAS: 80_000,
     Feature.OLD_VERSIONS: 300_000,
     Feature.GROUP_EXPIRY: 200_000,
     Feature.PRODUCER_EXPIRY: 150_000,

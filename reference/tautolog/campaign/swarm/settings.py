@@ -13,6 +13,7 @@ from unittest.mock import patch
 
 from tautolog.campaign import sharing
 from tautolog.campaign.swarm.features import Feature, Mix
+from tautolog.campaign.swarm.operators import logins
 from tautolog.sim.choices import Choices
 
 Values = Mapping[str, Sequence[int | float | str]]
@@ -45,8 +46,16 @@ def _draw(choices: Choices, values: Values) -> dict[str, str]:
 def broker_settings(choices: Choices, mix: Mix) -> dict[str, str]:
     """Draw the configs that all brokers have."""
     values = {**_cluster(mix), **_logs(mix), **_groups(mix), **_transactions(mix)}
-    if Feature.SHARE_GROUP in mix:
+    if Feature.SHARE_GROUP in mix or Feature.ADMIN in mix:
         values |= _share_groups(mix)
+    if Feature.ADMIN in mix:
+        values["group.streams.topology.description.plugin.class"] = [
+            "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin"
+        ]
+    if Feature.LOGINS in mix:
+        values |= logins.SETTINGS
+    if Feature.QUOTAS in mix:
+        values["quota.window.num"] = [2]
     return _draw(choices, values)
 
 

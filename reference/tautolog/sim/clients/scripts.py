@@ -5,7 +5,7 @@ A script sends one request at a time, in the version and to the broker that it c
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Generator
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from tautolog.core.messages import api_keys
@@ -34,14 +34,12 @@ def key_of(request: type[Message]) -> int:
 
 
 class ScriptClient(ClientNode):
-    """Runs `script(client)` from its start."""
+    """Runs a script from its start."""
 
-    def __init__(
-        self, chance: Chance, script: Callable[[ScriptClient], Script[None]], *, client_id: str, request_timeout_ms: int
-    ) -> None:
+    def __init__(self, chance: Chance, script: Script[None], *, client_id: str, request_timeout_ms: int) -> None:
         super().__init__(chance, client_id=client_id, request_timeout_ms=request_timeout_ms, speaks=api_keys.VERSIONS)
         self.done = False
-        self._script = script(self)
+        self._script = script
         self._own_id = client_id
 
     @property

@@ -1,0 +1,131 @@
+"""Chooses the operators of a seed and runs them. It also prepares the logins and the quotas of the workload."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from tautolog.campaign.participants import Participants
+from tautolog.campaign.swarm.features import Feature, Mix
+from tautolog.campaign.swarm.operators import logins, security
+from tautolog.campaign.swarm.operators.configs import Configs
+from tautolog.campaign.swarm.operators.features import Features
+from tautolog.campaign.swarm.operators.inspection import Inspection
+from tautolog.campaign.swarm.operators.members import Members
+from tautolog.campaign.swarm.operators.mistakes import Mistakes
+from tautolog.campaign.swarm.operators.offsets import Offsets, ShareOffsets
+from tautolog.campaign.swarm.operators.operator import Operator, Scene
+from tautolog.campaign.swarm.operators.records import Records
+from tautolog.campaign.swarm.operators.topics import Topics
+from tautolog.campaign.swarm.operators.transactions import Transactions
+from tautolog.sim.clients.logins import Login
+from tautolog.sim.clients.process import ClientProcess
+from tautolog.sim.clients.scripts import Script, ScriptClient
+from tautolog.sim.listeners import as_configured
+from tautolog.sim.process import NodeFailed
+from tautolog.sim.steps import BrokenInvariant
+
+KINDS: Final[tuple[tuple[type[Operator], Feature, int, int], ...]] = (
+    (Topics, Feature.ADMIN, 300_000, 14),
+    (Records, Feature.ADMIN, 300_000, 12),
+    (Offsets, Feature.ADMIN, 250_000, 14),
+    (ShareOffsets, Feature.ADMIN, 150_000, 10),
+    (Members, Feature.ADMIN, 400_000, 30),
+    (Transactions, Feature.ADMIN, 150_000, 6),
+    (Configs, Feature.ADMIN, 200_000, 10),
+    (Features, Feature.ADMIN, 60_000, 4),
+    (Inspection, Feature.ADMIN, 300_000, 25),
+    (Mistakes, Feature.ADMIN, 250_000, 15),
+    (security.Acls, Feature.LOGINS, 500_000, 10),
+    (security.Users, Feature.LOGINS, 300_000, 8),
+    (security.Quotas, Feature.QUOTAS, 700_000, 8),
+)
+"""Each operator, its feature, how many of a million seeds with this feature have it, and its number of steps in a run."""
+
+
+class _Node(ScriptClient):
+    def unfinished(self) -> list[str]:
+        """The audit is not the work of this process, because a fault may have ended it for ever."""
+        return []
+
+
+class Crew:
+    """The operators of one seed. Create it before the brokers start."""
+
+    def __init__(self, participants: Participants, mix: Mix) -> None:
+        self._participants = participants
+        self._mix = mix
+        world = self._world = participants.world
+        self._scene = Scene(world, participants.brokers, mix.settings, participants.shared.topics)
+        self._mechanism = world.choices.stream("workload/mechanism").pick(logins.MECHANISMS)
+        self._admitted = False
+        self._operators: list[Operator] = []
+        self._auditor: ClientProcess | None = None
+        if Feature.LOGINS in mix or Feature.QUOTAS in mix:
+            for broker in participants.brokers:
+                broker.adapt = as_configured
+        if Feature.LOGINS in mix:
+            world.login_of = self._login_of
+
+    def _login_of(self, process: ClientProcess) -> Login:
+        return logins.login_of(self._mechanism, process) if self._admitted else logins.ROOT
+
+    def populate(self) -> None:
+        """Prepare the cluster for the clients that the workload has chosen, and add the processes of the operators."""
+        participants, stream = self._participants, self._world.choices.stream
+        founder = Operator(self._scene, stream("workload/founder"))
+        if Feature.LOGINS in self._mix or Feature.QUOTAS in self._mix:
+            process = self._start("founder", partial(self._prepare, founder))
+            self._world.run_for(100_000, lambda: process.node.done)
+            process.kill()
+        self._admitted = True
+        for kind, feature, per_million, steps in KINDS:
+            host, own = f"operator-{kind.name}", stream(f"workload/operator-{kind.name}")
+            chosen = feature in self._mix and own.happens(per_million)
+            if chosen and (participants.wanted is None or host in participants.wanted):
+                self._operators.append(kind(self._scene, own))
+                script = partial(self._work, self._operators[-1], steps)
+                participants.add(participants.others, host, partial(self._node, script))
+
+    def _prepare(self, founder: Operator) -> Script[None]:
+        if self._admitted:  # the end of the faults has started this process again
+            return
+        if Feature.QUOTAS in self._mix:
+            yield from security.throttle(founder, [process.host for process in self._participants.clients])
+        if Feature.LOGINS in self._mix:
+            yield from logins.admit(founder, self._mechanism)
+
+    def _work(self, operator: Operator, steps: int) -> Script[None]:
+        pause_ms = 1000 * self._mix.seconds // steps
+        while not self._participants.shared.quiet:
+            yield from operator.step()
+            yield operator.stream.pick([0, operator.stream.below(4 * pause_ms)])
+
+    def unfinished(self) -> list[str]:
+        """Start the audit of all operators, when the cluster is at rest. Return whether it still runs."""
+        if self._operators and self._auditor is None:
+            for operator in self._operators:
+                self._world.processes[f"operator-{operator.name}"].kill()
+            self._auditor = self._start("auditor", self._audit)
+        return [] if self._auditor is None or self._auditor.node.done else ["the audit of the operators"]
+
+    def _audit(self) -> Script[None]:
+        for operator in self._operators:
+            yield from operator.audit()
+
+    def _start(self, host: str, script: Callable[[], Script[None]]) -> ClientProcess:
+        process = self._world.add_client(host, partial(self._node, script))
+        process.start()
+        return process
+
+    def _node(self, script: Callable[[], Script[None]], process: ClientProcess) -> _Node:
+        chance, timeout_ms = self._participants.own_stream(process), 3 * self._mix.timeout_ms
+        return _Node(chance, self._blaming(script()), client_id=process.host, request_timeout_ms=timeout_ms)
+
+    def _blaming(self, script: Script[None]) -> Script[None]:
+        """A wrong answer is a failure of its broker. Any other exception is a bug of the operator."""
+        try:
+            yield from script
+        except BrokenInvariant as error:
+            self._world.fail(NodeFailed(self._scene.brokers[error.node_id - 1].name, error))
