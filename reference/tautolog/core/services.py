@@ -133,7 +133,7 @@ class Services(Runtime):
         self.replicas = Replicas(self, self.metadata, config, self.channel, node_id=node_id)
         self.quotas = Quotas(self, self.metadata, config)
         self.fetches = Fetches(self, self.metadata, config, self.replicas, self.quotas)
-        self.topic_creation = TopicCreation(self.channel, self.metadata, config)
+        self.topic_creation = TopicCreation(self, self.channel, self.metadata, config)
         others = BrokerChannel(self, self.metadata, local, node_id)
         self.groups = GroupCoordinator(self, self.metadata, config, self.replicas, others, self.topic_creation)
         self.producer_ids = ProducerIds(self.channel, self.lifecycle, node_id)

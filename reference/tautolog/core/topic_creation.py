@@ -18,12 +18,14 @@ from tautolog.core.messages import api_keys
 from tautolog.core.messages.create_topics import (
     CreatableTopic,
     CreatableTopicConfig,
+    CreatableTopicResult,
     CreateTopicsRequest,
     CreateTopicsResponse,
 )
 from tautolog.core.metadata import names
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import ITSELF, Answer, Outcome
+from tautolog.core.runtime import Runtime
 
 CREATE_TOPICS: Final = api_keys.CREATE_TOPICS, (7, 7)
 TIMEOUT_MS: Final = 5000
@@ -34,10 +36,13 @@ Then: TypeAlias = Callable[[dict[str, ErrorCode]], None]
 class TopicCreation:
     """Creates topics on demand. All requests for the same new topic wait for one answer."""
 
-    def __init__(self, channel: ControllerChannel, metadata: Metadata, config: BrokerConfig) -> None:
+    def __init__(self, runtime: Runtime, channel: ControllerChannel, metadata: Metadata, config: BrokerConfig) -> None:
+        self._runtime = runtime
         self._channel = channel
         self._metadata = metadata
         self._config = config
+        self._reported: dict[str, int] = {}
+        """The last refusal of each internal topic."""
 
     def create(self, wanted: Sequence[str], then: Then, configs: Mapping[str, str] | None = None) -> None:
         """Create the topics that do not exist, with these configs.
@@ -68,9 +73,17 @@ class TopicCreation:
             for topic in cast("CreateTopicsResponse", outcome.message).topics:
                 if topic.error_code != ErrorCode.TOPIC_ALREADY_EXISTS:
                     errors[topic.name] = ErrorCode(topic.error_code)
+                    self._report(topic)
         else:
             errors = dict.fromkeys(wanted, ErrorCode.REQUEST_TIMED_OUT)
         self._channel.caught_up(partial(then, errors))
+
+    def _report(self, result: CreatableTopicResult) -> None:
+        """Log a refused internal topic once. Clients learn only that there is no coordinator, and they ask again for ever."""
+        if result.error_code and result.name in names.INTERNAL and self._reported.get(result.name) != result.error_code:
+            self._reported[result.name] = result.error_code
+            reason = result.error_message or ErrorCode(result.error_code).name
+            self._runtime.report("warning", f"{result.name} cannot be created, so it has no coordinator: {reason}")
 
     def _topic(self, name: str) -> CreatableTopic:
         """Return the request for one topic, with the defaults of this broker. Internal topics have Kafka's configs, but the states of share groups are compacted."""

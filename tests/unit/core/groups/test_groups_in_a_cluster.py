@@ -71,3 +71,12 @@ def test_commit_without_followers_fails_after_a_timeout():
         process.paused = process.node_id != coordinator
     answer = world.ask(coordinator, 8, 9, commit("orders", 1), 6000)
     assert answer.topics[0].partitions[0].error_code == ErrorCode.NOT_COORDINATOR
+
+
+def test_broker_says_once_why_it_cannot_create_the_offsets_topic():
+    world = ClusterWorld(1, **{"offsets.topic.segment.bytes": "600"}).start()
+    for _ in range(3):
+        (found,) = world.ask(1, 10, 4, FindCoordinatorRequest(key_type=0, coordinator_keys=["any"])).coordinators
+        assert found.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
+    (report,) = [line for line in world.reports if f"{OFFSETS_TOPIC} cannot be created" in line]
+    assert "segment.bytes" in report
