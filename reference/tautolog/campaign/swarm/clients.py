@@ -54,6 +54,8 @@ _GROUPS: Final = {
     Feature.STREAMS_GROUP: "streams",
 }
 """The features that add a group. It is named after its protocol."""
+GROUPS: Final = (*_GROUPS.values(), COPIERS, sharing.GROUP)
+"""All groups that the workload can have."""
 
 
 def rules_of(mix: Mix) -> str:

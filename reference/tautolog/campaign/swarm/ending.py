@@ -23,10 +23,11 @@ from tautolog.campaign.applications import (
 )
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.faults import Nemesis
-from tautolog.campaign.swarm.clients import Swarm
+from tautolog.campaign.swarm.clients import GROUPS, Swarm
 from tautolog.campaign.swarm.features import Feature
 from tautolog.campaign.transactional import COPIED
 from tautolog.core.broker import Broker
+from tautolog.core.groups.group import Group
 from tautolog.core.messages import api_keys
 from tautolog.core.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -100,10 +101,12 @@ class SwarmEnding(Ending):
         """End the faults and wait. Return what has not finished."""
         try:
             self._finish_work()
+            offsets = self._offsets()
             self._restart()
             for turn in range(max(len(state.replicas) for _, state in self._partitions())):
                 self._lead(turn)
                 self._read(turn)
+                self._until(partial(self._offsets_differ, offsets))
             self._until(self._groups_are_empty, self._applications_rest, self._cluster_rests)
             self._until(self._swarm.crew.unfinished, self._cluster_rests)
         except _Unfinished as unfinished:
@@ -283,16 +286,30 @@ class SwarmEnding(Ending):
         }
         return []
 
-    def _groups_are_empty(self) -> list[str]:
-        """The groups that still have members, although all are dead."""
-        names = {process.host.rpartition("-")[0] for process in self.participants.members}
-        names = names | {"copiers", "workers"}
+    def _groups(self) -> list[Group]:
+        """The groups of the workload, as their coordinators have them."""
+        return [group for one in self._brokers() for group in one.groups.groups.values() if group.group_id in GROUPS]
+
+    def _offsets(self) -> dict[str, int]:
+        return {
+            f"group {group.group_id} at {topic}-{index}": committed.offset
+            for group in self._groups()
+            for topic, partitions in group.offsets.items()
+            for index, committed in partitions.items()
+        }
+
+    def _offsets_differ(self, before: dict[str, int]) -> list[str]:
+        """The committed offsets that the groups had at the ends of their partitions, and that a new coordinator lacks."""
+        now = self._offsets()
+        expire = Feature.GROUP_EXPIRY in self._mix
         return [
-            f"group {group.group_id} keeps a dead member"
-            for broker in self._brokers()
-            for group in broker.groups.groups.values()
-            if group.group_id in names and not group.is_empty()
+            f"{name}: {offset} was committed, but the coordinator has {now.get(name)}"
+            for name, offset in before.items()
+            if now.get(name, offset if expire else None) != offset
         ]
+
+    def _groups_are_empty(self) -> list[str]:
+        return [f"group {group.group_id} keeps a dead member" for group in self._groups() if not group.is_empty()]
 
     def _applications_rest(self) -> list[str]:
         return [text for one in self.participants.others if one.node is not None for text in one.node.unfinished()]

@@ -164,6 +164,8 @@ def topic_configs(choices: Choices, mix: Mix, *, expiring: bool) -> dict[str, st
     if Feature.COMPACTION in mix:
         values["cleanup.policy"] = ["delete", "compact,delete"] if expiring else ["compact"]
         values["min.compaction.lag.ms"] = [0, 0, timeout]
+    values["internal.segment.bytes"] = [1 << 30, 1 << 30, 4000]
+    values["flush.ms"] = [NEVER, NEVER, NEVER, timeout]
     if expiring:
         values["retention.ms"] = [2 * timeout, timeout // 2, -1]
         values["retention.bytes"] = [-1, -1, 800]
