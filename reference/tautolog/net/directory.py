@@ -11,12 +11,12 @@ from __future__ import annotations
 
 import base64
 import contextlib
-import fcntl
 import os
 from pathlib import Path
 from typing import NamedTuple
 
 from tautolog.core.metadata import data_version
+from tautolog.net.system import REAL, System, missing_folders, read_file, write_file
 
 LOCK = ".lock"
 MARKER = "meta.properties"
@@ -44,29 +44,31 @@ class Identity(NamedTuple):
     """A unique id of this directory. It is zero in directories of older versions."""
 
 
-def claim(root: Path, node_id: int | None = None, cluster_id: str | None = None) -> tuple[Identity, int]:
+def claim(
+    root: Path, node_id: int | None = None, cluster_id: str | None = None, system: System = REAL
+) -> tuple[Identity, int]:
     """Lock `root` for this process, and create it if it does not exist. Return its identity and the file descriptor of the lock.
 
     Raises `Refused` if the directory is in use, has files of another program, belongs to another node or cluster, or cannot be
     written. The kernel releases the lock when the process ends for any reason.
     """
-    _identity(root, node_id, cluster_id)
+    _identity(root, node_id, cluster_id, system)
     try:
-        root.mkdir(0o700, parents=True, exist_ok=True)  # the metadata log has credentials
-        lock = os.open(root / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        _create(root, system)
+        lock = system.open(f"{root}/{LOCK}", os.O_RDWR | os.O_CREAT, 0o644)
     except OSError as error:
         raise Refused(f"the data directory {root} cannot be used: {error.strerror}") from None
     try:
-        _lock(root, lock)
+        _lock(root, lock, system)
         # If two brokers start at once, only the one with the lock may write it.
-        identity = _identity(root, node_id, cluster_id)
+        identity = _identity(root, node_id, cluster_id, system)
         if identity is None:
-            identity = Identity(cluster_id or fresh_id(), 1 if node_id is None else node_id, os.urandom(16))
-        if (_marker(root / MARKER) or {}).get(VERSION) != str(data_version.CURRENT):
-            _write_marker(root, identity)
-        (root / PID).write_text(f"{os.getpid()}\n", "ascii")
+            identity = Identity(cluster_id or fresh_id(system), 1 if node_id is None else node_id, system.urandom(16))
+        if (_marker(root, system) or {}).get(VERSION) != str(data_version.CURRENT):
+            _write_marker(root, identity, system)
+        write_file(system, f"{root}/{PID}", b"%d\n" % system.getpid())
     except BaseException as error:
-        os.close(lock)
+        system.close(lock)
         if isinstance(error, OSError):
             raise Refused(f"the data directory {root} cannot be written: {error.strerror}") from None
         raise
@@ -75,25 +77,36 @@ def claim(root: Path, node_id: int | None = None, cluster_id: str | None = None)
 
 def check(root: Path, node_id: int | None = None, cluster_id: str | None = None) -> Identity | None:
     """Return the identity, or None for a new directory. Raises `Refused` if a broker could not `claim` it. This changes nothing."""
-    identity = _identity(root, node_id, cluster_id)
+    identity = _identity(root, node_id, cluster_id, REAL)
     if identity is not None and (root / LOCK).exists():
         with (root / LOCK).open("rb") as lock:
-            _lock(root, lock.fileno())
+            _lock(root, lock.fileno(), REAL)
     return identity
 
 
-def _lock(root: Path, lock: int) -> None:
+def _create(root: Path, system: System) -> None:
+    """Create the directory and its parents. The names of the parents are durable at once, its own with the marker."""
+    for folder in map(Path, missing_folders(system, str(root))):
+        with contextlib.suppress(FileExistsError):  # another broker was faster
+            system.mkdir(str(folder), 0o700 if folder == root else 0o777)  # the metadata log has credentials
+        if folder != root:
+            sync_folder(folder.parent, system)
+
+
+def _lock(root: Path, lock: int, system: System) -> None:
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        system.flock(lock)
     except OSError:
         raise Refused(f"the data directory {root} is in use by another broker") from None
 
 
-def _identity(root: Path, node_id: int | None, cluster_id: str | None) -> Identity | None:
+def _identity(root: Path, node_id: int | None, cluster_id: str | None, system: System) -> Identity | None:
     """Read the identity of the directory. Return None if it is new. Raises `Refused` if it belongs to another node or program."""
     try:
-        names = {entry.name for entry in root.iterdir()} if root.exists() else set()
-        written = _marker(root / MARKER) if MARKER in names else None
+        names = {name.rstrip("/") for name in system.listdir(str(root))}
+        written = _marker(root, system) if MARKER in names else None
+    except FileNotFoundError:
+        return None
     except OSError as error:
         raise Refused(f"the data directory {root} cannot be used: {error.strerror}") from None
     if names - (OWN - {MARKER}) and (written is None or written.get("written.by") != "tautolog"):
@@ -118,92 +131,82 @@ def _identity(root: Path, node_id: int | None, cluster_id: str | None) -> Identi
     return identity
 
 
-def fresh_id() -> str:
+def fresh_id(system: System = REAL) -> str:
     """The id of a new cluster."""
-    return _text(os.urandom(16))
+    return _text(system.urandom(16))
 
 
 def _text(raw: bytes) -> str:
     return base64.urlsafe_b64encode(raw).decode().rstrip("=")
 
 
-def kept_data(root: Path) -> bool:
+def kept_data(root: Path, system: System = REAL) -> bool:
     """Whether the directory has all writes of the last run: the run stopped cleanly, or the machine has not restarted since.
 
     This also records the start of a new run. The record is durable before the broker writes anything else, so after a power cut the
     next start cannot mistake an earlier run for the last one. If data may be lost, the record says so until the cluster knows it.
     """
-    up_since = boot_id()
-    last = _last_run(root)
+    up_since = system.boot_id()
+    last = _last_run(root, system)
     kept = last == CLEAN or (last == up_since and up_since != "")
     try:
-        _replace(root, LAST_RUN, up_since if kept else LOST)
+        _replace(root, LAST_RUN, up_since if kept else LOST, system)
     except OSError as error:
         raise Refused(f"the data directory {root} cannot be written: {error.strerror}") from None
     return kept
 
 
-def joined(root: Path) -> None:
+def joined(root: Path, system: System = REAL) -> None:
     """Record that the cluster knows which data this broker has. If that fails, the next start assumes that data may be lost."""
-    if _last_run(root) == LOST:
+    if _last_run(root, system) == LOST:
         with contextlib.suppress(OSError):
-            _replace(root, LAST_RUN, boot_id())
+            _replace(root, LAST_RUN, system.boot_id(), system)
 
 
-def stopped_cleanly(root: Path) -> None:
+def stopped_cleanly(root: Path, system: System = REAL) -> None:
     """Record that all writes of this run are durable. If that fails, the next start assumes a crash."""
-    if _last_run(root) != LOST:
+    if _last_run(root, system) != LOST:
         with contextlib.suppress(OSError):
-            _replace(root, LAST_RUN, CLEAN)
+            _replace(root, LAST_RUN, CLEAN, system)
 
 
-def _last_run(root: Path) -> str:
+def _last_run(root: Path, system: System) -> str:
+    """The record of the last run. One that cannot be read may say that data is lost, so a clean stop must not overwrite it."""
     try:
-        return (root / LAST_RUN).read_text("ascii", errors="replace")
+        return read_file(system, f"{root}/{LAST_RUN}").decode("ascii", errors="replace")
     except OSError:
-        return ""
+        return LOST
 
 
-def boot_id() -> str:
-    """An id that changes with each start of the machine. It is empty if the system has none."""
-    try:
-        return Path("/proc/sys/kernel/random/boot_id").read_text("ascii").strip()
-    except OSError:
-        return ""
-
-
-def _marker(path: Path) -> dict[str, str] | None:
+def _marker(root: Path, system: System) -> dict[str, str] | None:
     """Read the properties in the marker, or return None if it does not exist."""
     try:
-        lines = path.read_text("utf-8", errors="replace").splitlines()
+        lines = read_file(system, f"{root}/{MARKER}").decode(errors="replace").splitlines()
     except FileNotFoundError:
         return None
     pairs = (line.split("=", 1) for line in lines if "=" in line and not line.startswith("#"))
     return {name.strip(): value.strip() for name, value in pairs}
 
 
-def _write_marker(root: Path, identity: Identity) -> None:
+def _write_marker(root: Path, identity: Identity, system: System) -> None:
     """Write the marker. It is durable before any other file, so that a later start recognises the directory."""
     text = f"version=1\nwritten.by=tautolog\ncluster.id={identity.cluster_id}\nnode.id={identity.node_id}\n"
     text += f"directory.id={_text(identity.directory_id)}\n{VERSION}={data_version.CURRENT}\n"
-    _replace(root, MARKER, text)
-    sync_folder(root.parent)
+    _replace(root, MARKER, text, system)
+    sync_folder(root.parent, system)
 
 
-def _replace(root: Path, name: str, text: str) -> None:
+def _replace(root: Path, name: str, text: str, system: System) -> None:
     """Replace a small file durably. After a power cut it has its whole old or its whole new content."""
-    with (root / REPLACING).open("w", encoding="utf-8") as file:
-        file.write(text)
-        file.flush()
-        os.fsync(file.fileno())
-    (root / REPLACING).replace(root / name)
-    sync_folder(root)
+    write_file(system, f"{root}/{REPLACING}", text.encode(), sync=True)
+    system.rename(f"{root}/{REPLACING}", f"{root}/{name}")
+    sync_folder(root, system)
 
 
-def sync_folder(folder: Path) -> None:
+def sync_folder(folder: Path, system: System = REAL) -> None:
     """Make the names in a folder durable."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    descriptor = system.open(str(folder), os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        system.fsync(descriptor)
     finally:
-        os.close(descriptor)
+        system.close(descriptor)

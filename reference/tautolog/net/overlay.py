@@ -118,7 +118,7 @@ def _listed(folder: Path, hidden: frozenset[str] = frozenset()) -> _Folder:
     """Return the files as `FileStorage` sees them after its start."""
     paths = (path for path in folder.iterdir() if path.name not in hidden)
     files: _Folder = {path.name: _listed(path) if path.is_dir() else _File(path, path.stat().st_size) for path in paths}
-    for name, target in replacements(folder, list(files)):
+    for name, target in replacements(files, lambda name: (folder / name).read_bytes()):
         file = files.pop(name)
         if target is not None:
             files[target] = file

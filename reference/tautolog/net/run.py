@@ -25,6 +25,7 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.messages.broker_registration import Listener
 from tautolog.core.metadata.publisher import Changes
 from tautolog.core.node import CONTROLLERS, Address
+from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.security.audit import AUDIT
 from tautolog.core.services import CLIENTS
@@ -42,7 +43,7 @@ from tautolog.net.node import Fsync
 from tautolog.net.security.login import connections_of
 from tautolog.net.security.policy import Security
 from tautolog.net.security.settings import SettingsError
-from tautolog.net.server import Endpoint, Server
+from tautolog.net.server import Endpoint, Server, explain
 from tautolog.net.storage import FileStorage
 
 _log = logging.getLogger("tautolog")
@@ -166,7 +167,11 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
         listeners = _Listeners(options, stack)
         identity, _lock = _claim(options)
         shares = divide(descriptors, len(listeners.bound), cluster=options.node_listen is not None)
-        storage = FileStorage(options.data, descriptors=shares.files)
+        try:
+            storage = FileStorage(options.data, descriptors=shares.files)
+        except (StorageError, SyncFailed) as failure:
+            _say(*explain(failure))
+            return failure
         settings = {
             "node.id": str(identity.node_id),
             "listeners": write_listeners(listeners.bound),

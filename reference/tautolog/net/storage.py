@@ -11,6 +11,8 @@ process ends before that, the next process finds both files. It uses the new one
 
 Syncs may run in other threads while the event loop continues to write (`begin_sync`, `Sync.run`, `end_sync`). Only `Sync.run` may be
 called in another thread. It syncs many files at the same time, because each of them mostly waits for the disk.
+
+All system calls go through `tautolog.net.system`, so the simulator runs this module as it is.
 """
 
 from __future__ import annotations
@@ -20,15 +22,17 @@ import errno
 import os
 import re
 from collections import OrderedDict, deque
-from collections.abc import Iterable
-from concurrent.futures import ThreadPoolExecutor, wait
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import wait
+from functools import partial
 from pathlib import Path
 
 from tautolog.core.messages._base import Buffer
 from tautolog.core.ports import StorageError, StorageFull, SyncFailed
 from tautolog.core.records.crc32c import crc32c
 from tautolog.net.directory import OWN
-from tautolog.net.unsynced import SYNC_THREADS, Unsynced
+from tautolog.net.system import REAL, System, missing_folders, read_file, write_all, write_file
+from tautolog.net.unsynced import SYNC_THREADS, Unsynced, parent
 
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 """The errors of a full disk, a quota and a file size limit."""
@@ -40,9 +44,12 @@ _REPLACEMENT = re.compile(r"(.+)~(\d+)~([0-9a-f]{8})")
 
 
 class _File:
-    """An open file. `pins` is the number of running syncs that need its descriptor. `gone` means: close it after them."""
+    """An open file. `pins` is the number of running syncs that need its descriptor. `gone` means: close it after them.
 
-    __slots__ = ("descriptor", "dirty", "gone", "path", "pins", "size", "used")
+    A `new` file was created by the append that runs now.
+    """
+
+    __slots__ = ("descriptor", "dirty", "gone", "new", "path", "pins", "size", "used")
 
     def __init__(self, path: str, descriptor: int, size: int) -> None:
         self.path = path
@@ -50,22 +57,23 @@ class _File:
         self.size = size
         self.used = True
         self.pins = 0
-        self.dirty = self.gone = False
+        self.dirty = self.gone = self.new = False
 
 
 class _Threads:
     """Syncs files with the calling thread and up to `count` others."""
 
-    def __init__(self, count: int) -> None:
+    def __init__(self, system: System, count: int) -> None:
+        self._system = system
         self._count = count
-        self._pool = ThreadPoolExecutor(count, "sync")
+        self._pool = system.threads(count)
 
     def sync(self, targets: Iterable[_File | str]) -> None:
         """Sync open files, and files and folders by their full paths. Raises `SyncFailed`."""
         left = deque(enumerate(targets))
-        helpers = [self._pool.submit(_sync_each, left) for _ in range(min(self._count, len(left) - 1))]
+        helpers = [self._pool.submit(_sync_each, self._system, left) for _ in range(min(self._count, len(left) - 1))]
         try:
-            failures = _sync_each(left)
+            failures = _sync_each(self._system, left)
         finally:
             # A helper that has not begun waits behind another sync. The others still use descriptors that the caller may close.
             helpers = [helper for helper in helpers if not helper.cancel()]
@@ -96,13 +104,18 @@ class Sync:
 
 
 class FileStorage:
-    """A `Storage` under `root`. Together with its syncs, it uses at most `descriptors` file descriptors."""
+    """A `Storage` under `root`. Together with its syncs, it uses at most `descriptors` file descriptors.
 
-    def __init__(self, root: Path, *, descriptors: int = 256) -> None:
-        self._root = root
+    It first finishes the replacements of the last process, which can raise `StorageError` or `SyncFailed`.
+    """
+
+    def __init__(self, root: Path, *, descriptors: int = 256, system: System = REAL) -> None:
+        self._root = str(root)
+        self._system = system
+        self._pwrite, self._pread = system.pwrite, system.pread
         descriptors = max(descriptors, 8)
         helpers = min(descriptors // 8, SYNC_THREADS - 1)
-        self._threads = _Threads(helpers)
+        self._threads = _Threads(system, helpers)
         self._limit = descriptors - helpers - 3  # each of two syncs opens files, and so do `replace` and `list`
         self._files: OrderedDict[str, _File] = OrderedDict()
         self._pins = self._gone = 0
@@ -111,7 +124,10 @@ class FileStorage:
         self._replaced = 0
         self._unsynced = Unsynced()
         self._running: list[Sync] = []
-        _finish_replacements(root, self._threads)
+        try:
+            _finish_replacements(system, self._root, self._threads)
+        except OSError as error:
+            raise _refusal(self._root, error) from error
 
     @property
     def dirty(self) -> bool:
@@ -136,16 +152,16 @@ class FileStorage:
         file = self._files.get(path) or self._open(path, create=True)
         position = file.size
         try:
-            written = os.pwrite(file.descriptor, data, position)
+            written = self._pwrite(file.descriptor, data, position)
             if written != len(data):
-                _write_all(file.descriptor, memoryview(data)[written:], position + written)
+                write_all(self._system, file.descriptor, memoryview(data)[written:], position + written)
         except OSError as error:
             self._undo(file)
             raise _refusal(path, error) from error
         file.size = position + len(data)
         file.used = True
         if not file.dirty:
-            file.dirty = True
+            file.dirty, file.new = True, False
             self._unsynced.add_file(path)
         return position
 
@@ -157,9 +173,9 @@ class FileStorage:
         if length <= 0:
             return b""
         try:
-            data = os.pread(file.descriptor, length, position)
+            data = self._pread(file.descriptor, length, position)
             while len(data) < length:
-                more = os.pread(file.descriptor, length - len(data), position + len(data))
+                more = self._pread(file.descriptor, length - len(data), position + len(data))
                 if not more:
                     raise StorageError(f"{path}: ends at {position + len(data)}, before its {file.size} bytes")
                 data += more
@@ -173,7 +189,7 @@ class FileStorage:
         if file is not None:
             return file.size
         try:
-            return self._place(path).stat().st_size
+            return self._system.size(self._place(path))
         except FileNotFoundError:
             return 0
         except OSError as error:
@@ -185,7 +201,7 @@ class FileStorage:
         if length >= file.size:
             return
         try:
-            os.ftruncate(file.descriptor, length)
+            self._system.ftruncate(file.descriptor, length)
         except OSError as error:
             raise _refusal(path, error) from error
         file.size = length
@@ -195,13 +211,12 @@ class FileStorage:
         """Replace the content of a file. After a power cut the file has its whole old or its whole new content."""
         self._replaced += 1
         suffix = f"~{self._replaced}~{crc32c(data):08x}"
-        target = self._root / (path + suffix)
         try:
             self._make_folder(path)
-            target.write_bytes(data)
+            write_file(self._system, f"{self._root}/{path}{suffix}", data)
         except OSError as error:
-            with contextlib.suppress(OSError):
-                target.unlink(missing_ok=True)
+            self._drop(path + suffix)
+            self._name_gone(path)
             raise _refusal(path, error) from error
         self._close(path)
         older = self._replacements.get(path)
@@ -214,10 +229,10 @@ class FileStorage:
     def remove(self, path: str) -> None:
         """Delete a file, if it exists."""
         try:
-            (self._root / path).unlink(missing_ok=True)
+            self._unlink(path)
             for suffixes in (self._syncing, self._replacements):
                 if path in suffixes:
-                    (self._root / (path + suffixes[path])).unlink(missing_ok=True)
+                    self._unlink(path + suffixes[path])
                     del suffixes[path]
         except OSError as error:
             raise _refusal(path, error) from error
@@ -227,14 +242,15 @@ class FileStorage:
 
     def rename(self, path: str, target: str) -> None:
         """Move a file or a whole folder. A file replaces the file at `target`; a folder needs a `target` that does not exist."""
-        source, destination = self._root / path, self._root / target
+        system, source, destination = self._system, f"{self._root}/{path}", f"{self._root}/{target}"
         try:
-            if source.is_dir() and destination.exists():
+            is_folder = system.is_folder(source)
+            if is_folder and system.is_folder(destination):
                 raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST))
-            source.stat()  # a missing source must not leave a new folder behind
-            moved = self._files_in(path) if source.is_dir() else [path]
+            system.size(source)  # a missing source must not leave a new folder behind
+            moved = self._files_in(path) if is_folder else [path]
             self._make_folder(target)
-            source.replace(destination)
+            system.rename(source, destination)
         except OSError as error:
             raise _refusal(path, error) from error
         self._close(target)
@@ -247,14 +263,13 @@ class FileStorage:
     def list(self, folder: str) -> list[str]:
         """Return the sorted names in `folder` (`""` is the root). Names of folders end with `/`."""
         try:
-            with os.scandir(self._root / folder) as entries:
-                names = {entry.name + "/" if entry.is_dir() else entry.name for entry in entries}
+            names = set(self._system.listdir(f"{self._root}/{folder}"))
         except (FileNotFoundError, NotADirectoryError):
             return []
         except OSError as error:
             raise _refusal(folder, error) from error
         if self._replacements:
-            names = {match[1] if (match := _REPLACEMENT.fullmatch(name)) else name for name in names}
+            names = set(map(final_name, names))
         return sorted(name for name in names if folder or name.rstrip("/") not in OWN)
 
     def mark_dirty(self, path: str) -> None:
@@ -310,7 +325,7 @@ class FileStorage:
             self._pins -= 1
             if file.gone and not file.pins:
                 self._gone -= 1
-                os.close(file.descriptor)
+                self._system.close(file.descriptor)
         for _ in range(min(len(sync.replaced), MOST_RENAMED)):
             path, suffix = sync.replaced.pop()
             if self._syncing.get(path) == suffix:
@@ -328,21 +343,25 @@ class FileStorage:
         for path in list(self._files):
             self._close(path)
 
-    def _place(self, path: str) -> Path:
+    def _place(self, path: str) -> str:
         """Return the path of the newest content of a file."""
-        return self._root / (path + self._replacements.get(path, ""))
+        return f"{self._root}/{path}{self._replacements.get(path, '')}"
 
     def _put_in_place(self, path: str, suffix: str) -> None:
         """Rename durable new content to its final name. If that fails, a later start does it."""
         with contextlib.suppress(OSError):
-            (self._root / (path + suffix)).replace(self._root / path)
+            self._system.rename(f"{self._root}/{path}{suffix}", f"{self._root}/{path}")
             if self._replacements.get(path) == suffix:
                 del self._replacements[path]
 
     def _drop(self, name: str) -> None:
         """Delete content that was replaced before it was durable. If it stays, its smaller number shows that it is older."""
         with contextlib.suppress(OSError):
-            (self._root / name).unlink()
+            self._unlink(name)
+
+    def _unlink(self, name: str) -> None:
+        with contextlib.suppress(FileNotFoundError):
+            self._system.unlink(f"{self._root}/{name}")
 
     def _files_in(self, folder: str) -> Iterable[str]:
         """Return the paths of the files in a folder and below it."""
@@ -369,18 +388,18 @@ class FileStorage:
         """Open a file. If too many are open, close another one first."""
         if len(self._files) + self._gone >= self._limit:
             self._close_one()
-        target = self._place(path)
-        flags = os.O_RDWR | os.O_CLOEXEC
+        system, target, new = self._system, self._place(path), False
         try:
             try:
-                descriptor = os.open(target, flags)
+                descriptor = system.open(target, os.O_RDWR)
             except FileNotFoundError:
                 if not create:
                     raise
                 self._make_folder(path)
-                descriptor = os.open(target, flags | os.O_CREAT | os.O_EXCL, 0o644)
+                descriptor, new = system.open(target, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o644), True
                 self._unsynced.add_name(path)
-            file = self._files[path] = _File(path, descriptor, os.fstat(descriptor).st_size)
+            file = self._files[path] = _File(path, descriptor, system.size(descriptor))
+            file.new = new
         except OSError as error:
             raise _refusal(path, error) from error
         return file
@@ -404,55 +423,72 @@ class FileStorage:
             file.gone = True
             self._gone += 1
         else:
-            os.close(file.descriptor)
+            self._system.close(file.descriptor)
 
     def _undo(self, file: _File) -> None:
-        """Remove the bytes of a failed append. If that fails too, they are after the tracked size and never read."""
-        with contextlib.suppress(OSError):
-            os.ftruncate(file.descriptor, file.size)
+        """Remove the bytes or the new file of a failed append. If that fails too, they are after the tracked size and never read."""
+        with contextlib.suppress(OSError, StorageError):
+            if file.new:
+                self.remove(file.path)
+            elif self._system.size(file.descriptor) > file.size:
+                self._unsynced.add_file(file.path)  # or a power cut could bring the bytes back, even after a clean stop
+                self._system.ftruncate(file.descriptor, file.size)
 
     def _make_folder(self, path: str) -> None:
         """Create the folder of a path, and its parents. The next sync covers their names."""
-        folder, missing = (self._root / path).parent, []
-        while not folder.is_dir():
-            missing.append(folder)
-            folder = folder.parent
+        missing = missing_folders(self._system, parent(f"{self._root}/{path}"))
         if missing:
             self._unsynced.add_name(path, levels=1 + len(missing))
-        for new in reversed(missing):
-            new.mkdir()
+        for new in missing:
+            self._system.mkdir(new)
 
     def _name_gone(self, path: str) -> None:
         """Note that a name is gone, and remove its folder if that is empty now."""
         self._unsynced.add_name(path)
         if "/" in path:
             with contextlib.suppress(OSError):
-                (self._root / path).parent.rmdir()
+                self._system.rmdir(f"{self._root}/{parent(path)}")
                 self._unsynced.add_name(path, levels=2)
 
 
-def replacements(folder: Path, names: list[str]) -> list[tuple[str, str | None]]:
-    """Return the unfinished replacements in a folder, the oldest first. Each has its final name, or None if it is incomplete."""
+def final_name(name: str) -> str:
+    """The name or path that an unfinished replacement will get. Any other one is returned as it is."""
+    match = _REPLACEMENT.fullmatch(name)
+    return match[1] if match else name
+
+
+def replacements(names: Iterable[str], read: Callable[[str], Buffer]) -> list[tuple[str, str | None]]:
+    """Return the unfinished replacements among files, the oldest first. Each has its final name, or None if it is incomplete."""
     found = sorted(filter(None, map(_REPLACEMENT.fullmatch, names)), key=lambda match: int(match[2]))
-    return [
-        (match[0], match[1] if crc32c((folder / match[0]).read_bytes()) == int(match[3], 16) else None)
-        for match in found
-    ]
+    return [(match[0], match[1] if crc32c(read(match[0])) == int(match[3], 16) else None) for match in found]
 
 
-def _finish_replacements(root: Path, threads: _Threads) -> None:
+def _finish_replacements(system: System, root: str, threads: _Threads) -> None:
     """Finish the replacements of the last process: if the new content is complete, it replaces the old content."""
-    found = [(Path(place), *one) for place, _, names in os.walk(root) for one in replacements(Path(place), names)]
-    threads.sync(str(folder / name) for folder, name, target in found if target is not None)
-    for folder, name, target in found:
+    found = replacements(_files_below(system, root), partial(read_file, system))
+    threads.sync(path for path, target in found if target is not None)
+    for path, target in found:
         if target is None:
-            (folder / name).unlink()
+            system.unlink(path)
         else:
-            (folder / name).replace(folder / target)
-    threads.sync({str(folder) for folder, _, _ in found})
+            system.rename(path, target)
+    threads.sync(dict.fromkeys(parent(path) for path, _ in found))
 
 
-def _sync_each(left: deque[tuple[int, _File | str]]) -> dict[int, SyncFailed]:
+def _files_below(system: System, folder: str) -> Iterator[str]:
+    """The full paths of all files. A folder that cannot be read, such as `lost+found`, has none."""
+    try:
+        names = system.listdir(folder)
+    except OSError:
+        return
+    for name in names:
+        if name.endswith("/"):
+            yield from _files_below(system, f"{folder}/{name[:-1]}")
+        else:
+            yield f"{folder}/{name}"
+
+
+def _sync_each(system: System, left: deque[tuple[int, _File | str]]) -> dict[int, SyncFailed]:
     """Sync numbered files until none is left, or return the first failure. Several threads may do this with the same queue."""
     while True:
         try:
@@ -461,40 +497,32 @@ def _sync_each(left: deque[tuple[int, _File | str]]) -> dict[int, SyncFailed]:
             return {}
         try:
             if isinstance(target, str):
-                _sync_path(target)
+                _sync_path(system, target)
             else:
-                _sync_descriptor(target.descriptor, target.path)
+                _sync_descriptor(system, target.descriptor, target.path)
         except SyncFailed as failure:
             return {number: failure}
 
 
-def _sync_path(path: str) -> None:
+def _sync_path(system: System, path: str) -> None:
     """Sync a file, or the names in a folder. A deleted file needs no sync."""
     try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        descriptor = system.open(path, os.O_RDONLY)
     except FileNotFoundError:
         return
     except OSError as error:
         raise SyncFailed(f"{path}: {error.strerror}") from error
     try:
-        _sync_descriptor(descriptor, path)
+        _sync_descriptor(system, descriptor, path)
     finally:
-        os.close(descriptor)
+        system.close(descriptor)
 
 
-def _sync_descriptor(descriptor: int, path: str) -> None:
+def _sync_descriptor(system: System, descriptor: int, path: str) -> None:
     try:
-        os.fsync(descriptor)
+        system.fsync(descriptor)
     except OSError as error:
         raise SyncFailed(f"{path}: {error.strerror}") from error
-
-
-def _write_all(descriptor: int, data: memoryview, position: int) -> None:
-    """Write all of `data`. One call may write less, if the disk is nearly full or `data` is larger than 2 GiB."""
-    while data:
-        written = os.pwrite(descriptor, data, position)
-        data = data[written:]
-        position += written
 
 
 def _refusal(path: str, error: OSError) -> StorageError:

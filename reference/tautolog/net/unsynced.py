@@ -1,4 +1,4 @@
-"""The files and folders that the next sync must cover. The real disk and the simulated one use it.
+"""The files and folders that the next sync must cover.
 
 They are kept by top-level folder. So the sync of the metadata log finds its files without a look at those of the partitions.
 """

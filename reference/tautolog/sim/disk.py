@@ -1,48 +1,46 @@
-"""A disk in memory. It knows which data is durable, and simulates the faults of a disk.
+"""The disk of a simulated machine: the shipped `tautolog.net.storage.FileStorage` on simulated system calls, with faults.
 
-It implements `tautolog.core.ports.Storage` for the core. For the server it has the same methods as
-`tautolog.net.storage.FileStorage` (`dirty`, `begin_sync`, `end_sync`, `close`). The `Chance` argument makes every random decision,
-so the same calls with the same chance leave the same bytes.
+`SimDisk` passes the calls of the core and of the server to the storage of the current process. The `Chance` argument makes every
+random decision, so the same calls with the same chance leave the same bytes.
 
 | fault | how | what it does |
 |---|---|---|
-| power cut | `power_cut()` | Each file keeps none, all or some of its unsynced writes. A write can be lost, cut off in the middle, or have 512-byte sectors of zeros. An unsynced create, remove, rename or replace can be undone. A replaced file has its whole old or its whole new content. Each file and each name is decided separately, so a later change can survive when an earlier one is lost. |
-| no room | `capacity` | an append or a replace that would exceed it raises `StorageFull` and changes nothing |
-| I/O error | `fail(operation, pattern)` | the next matching calls raise `StorageError` and change nothing |
+| power cut | `power_cut()` | Each file keeps none, all or some of its unsynced writes. A write can be lost, cut off in the middle, or have 512-byte sectors of zeros. An unsynced create, remove or rename can be undone. Each file and each name is decided separately, so a later change can survive when an earlier one is lost. |
+| no room | `capacity` | a write that would exceed it is short, and the next one fails with ENOSPC: the storage raises `StorageFull` |
+| I/O error | `fail(operation, pattern)` | the next matching system calls fail, a write after half of its bytes: the storage raises `StorageError` |
 | failed sync | `fail("sync", pattern)` | raises `SyncFailed`, and the unsynced writes never become durable: later syncs succeed without them, as on Linux |
 | bit rot | `rot(path, position, mask)` | changes one stored byte, silently |
 | bit rot on read | `rot_reads(pattern)` | the next matching reads have one bit flipped; the stored bytes stay right |
 | misdirected write | `misdirect(pattern)` | the next matching append lands somewhere in its file, with zeros where it should be |
 
-A sync takes no time here. The simulated machine decides when `Sync.run` is called, and so how slow its disk is. Several syncs may
-run at the same time, and end in any order.
+A sync takes no time here. The simulated machine decides when its parts are done (`Machine.schedule`), and so how slow its disk is.
+Several syncs may run at the same time, and end in any order.
 """
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from fnmatch import fnmatchcase
 from hashlib import sha256
-from typing import Final, Literal, Protocol, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import StorageError, StorageFull, SyncFailed
-from tautolog.net.unsynced import SYNC_THREADS, Unsynced, parent
-from tautolog.sim.names import Names
+from tautolog.core.ports import StorageError
+from tautolog.net import storage as shipped
+from tautolog.net.directory import OWN
+from tautolog.net.unsynced import SYNC_THREADS
+from tautolog.sim.disk_faults import ROOT, DiskFault, DiskFaults, path_of
+from tautolog.sim.file_system import FileSystem, Fsync
+from tautolog.sim.inodes import SECTOR, File, Folder, RandomNumbers, bytes_of
+
+__all__ = ["ROOT", "SECTOR", "Event", "Operation", "RandomNumbers", "SimDisk", "Sync"]
 
 Operation: TypeAlias = Literal["append", "read", "truncate", "replace", "remove", "rename", "sync"]
-Event: TypeAlias = Literal["create", "truncate", "replace", "remove", "rename", "sync-begin", "sync-end"]
+Event: TypeAlias = Literal["create", "truncate", "replace", "remove", "rename", "sync-begin", "fsync", "sync-end"]
 
-SECTOR: Final = 512
-
-
-class RandomNumbers(Protocol):
-    """The part of the `Chance` port that a disk needs."""
-
-    def below(self, bound: int) -> int:
-        """An integer from 0 to `bound - 1`."""
+_ROOT: Final = str(ROOT)
 
 
 class _LoseEverything:
@@ -52,349 +50,275 @@ class _LoseEverything:
         return 0 * bound
 
 
-class _File:
-    """One file under any name: the bytes that a reader sees, the durable bytes, and the changes that are not durable yet.
-
-    `flushed` counts the changes that became durable. A `replaced` file was written by `replace`.
-    """
-
-    __slots__ = ("content", "durable", "flushed", "pending", "replaced")
-
-    def __init__(self, whole: bytes = b"", *, replaced: bool = False) -> None:
-        self.content = bytearray(whole)
-        self.durable = bytearray(whole)
-        self.pending: list[tuple[int, bytes | None]] = []  # writes (position, data) and cuts (length, None), in order
-        self.flushed = 0
-        self.replaced = replaced
-
-    def flush(self, count: int) -> None:
-        """Make the first `count` pending changes durable."""
-        for position, data in self.pending[:count]:
-            _apply(self.durable, position, data)
-        del self.pending[:count]
-        self.flushed += count
-
-
-_Moves: TypeAlias = list[tuple[str | None, str | None, _File]]
-
-
-class _Renamed:
-    """Names that change together: (old name or None, new name or None, file). It is durable when one of `folders` is synced."""
-
-    __slots__ = ("folders", "moves", "number")
-
-    def __init__(self, number: int, folders: tuple[str, ...], moves: _Moves) -> None:
-        self.number = number
-        self.folders = folders
-        self.moves = moves
-
-    def apply(self, names: dict[str, _File]) -> None:
-        for old, _, file in self.moves:
-            if old is not None and names.get(old) is file:
-                del names[old]
-        names.update((new, file) for _, new, file in self.moves if new is not None)
-
-
-class _Fault:
-    __slots__ = ("after", "full", "operation", "pattern", "times")
-
-    def __init__(self, operation: str, pattern: str, after: int, times: int, *, full: bool) -> None:
-        self.operation = operation
-        self.pattern = pattern
-        self.after = after
-        self.times = times
-        self.full = full
-
-
 class Sync:
-    """Makes all earlier writes durable. Later writes wait for the next sync."""
+    """A sync of the shipped storage. It makes only the writes before its start durable, because a real one guarantees no more."""
 
-    __slots__ = ("_disk", "files", "folder", "renamed", "rounds")
+    __slots__ = ("_began", "_disk", "_error", "_folder", "_waiting", "rounds", "shipped", "storage", "targets")
 
-    def __init__(self, disk: SimDisk, files: dict[_File, int], renamed: list[_Renamed], targets: int) -> None:
-        self._disk = disk
-        self.rounds = max(1, -(-targets // SYNC_THREADS))
+    def __init__(self, disk: SimDisk, storage: shipped.FileStorage, sync: shipped.Sync, folder: str) -> None:
+        self.storage = storage
+        self.shipped = sync
+        self.targets = len(sync.files) + len(sync.paths)
+        self.rounds = max(1, -(-self.targets // SYNC_THREADS))
         """How many times the sync waits for the disk, because it has only some threads for all its files and folders."""
-        self.files = files  # and how many of each file's changes are covered, since the file was made
-        self.renamed = renamed
-        self.folder = ""
+        self._disk = disk
+        self._folder = folder
+        self._began = disk.system.changes
+        self._waiting: list[Fsync] | None = None
+        self._error: Exception | None = None
+
+    def start(self) -> list[Fsync]:
+        """Let the threads make their system calls, unless they have done so. Return the calls that now wait for the disk."""
+        if self._waiting is not None or self.storage is not self._disk.storage:
+            return []
+        system = self._disk.system
+        system.sync_began = self._began
+        system.waiting = self._waiting = []
+        try:
+            self.shipped.run()
+        except Exception as error:  # noqa: BLE001  # `run` raises it
+            self._error = error
+        finally:
+            system.sync_began = system.waiting = None
+        return self._waiting
 
     def run(self) -> None:
-        """Sync, at once. Raises `SyncFailed`."""
-        self._disk.complete(self)
+        """Do the rest of the sync, at once. Raises `SyncFailed`."""
+        self.start()
+        for fsync in self._waiting or ():
+            self._disk.system.finish(fsync)
+        if self._error is not None:
+            raise self._error
+        self._disk.tell("sync-end", self._folder)
 
 
 class SimDisk:
     """One machine's disk. `capacity` is in bytes; None means no limit. It can be changed at any time, and so can the faults.
 
-    `close` ends the use of the disk by one process. As on a real machine, a sync covers only the writes of the current process.
+    `open` or the first write begins the use of the disk by one process, and `close` ends it. As on a real machine, a sync covers only
+    the writes of the current process.
     """
 
     def __init__(self, chance: RandomNumbers | None = None, *, capacity: int | None = None) -> None:
-        self.capacity = capacity
         self.number = 1
         """The first disk of the machine is 1. `wipe` replaces it by the next one."""
+        self.damaged = False
+        """Whether this disk was told to return wrong bytes: by `rot`, `rot_reads` or `misdirect`."""
         self.observers: list[Callable[[Event, str], None]] = []
         """They get each event with its path, in the middle of a step. So they may only schedule a fault, not inject it."""
         self._chance: RandomNumbers = _LoseEverything() if chance is None else chance
-        self._names: Names[_File] = Names()
-        self._durable_names: dict[str, _File] = {}
-        self._pending_names: dict[_Renamed, None] = {}
-        self._pending_in: dict[str, dict[_Renamed, None]] = {}  # the same by folder
-        self._renames = 0
-        self._pending_files: dict[_File, None] = {}
-        self._dropped: dict[_File, None] = {}  # readers see bytes that a failed sync has dropped
-        self._unsynced = Unsynced()  # only the writes of this process
-        self._running: list[Sync] = []
-        self._used = 0
-        self._faults: list[_Fault] = []
+        self.system = FileSystem(self._chance, DiskFaults())
+        self.system.capacity = capacity
+        self.system.on_fsync = self._fsynced
+        self.storage: shipped.FileStorage | None = None
+        """The storage of the current process."""
+        self._replaced: dict[str, bool] = {}  # for each path that this process has written: whether with `replace`
+        self._checking = False
 
     # the core's calls
 
     def append(self, path: str, data: Buffer) -> int:
         """Append `data`, and create the file if necessary. Return the position of `data`."""
-        self._check("append", path)
-        misdirected = self._take("misdirect", path)
-        self._need(len(data))
-        file = self._names.get(path)
-        if file is None:
-            file = self._names.add(path, _File())
-            self._rename((path,), [(None, path, file)])
-            self._tell("create", path)
-        elif file.replaced:
+        storage = self.storage or self.open()
+        if self._replaced.setdefault(path, False):
             raise InvariantBroken(f"{path} was written by `replace`: nothing may be appended")
-        position = len(file.content)
-        written = bytes(data)
-        if misdirected:
-            self._write(path, file, position, bytes(len(written)))
-            self._write(path, file, self._chance.below(position + 1), written)
-            del file.content[position + len(written) :]
-        else:
-            self._write(path, file, position, written)
-        self._used += len(file.content) - position
+        position = storage.append(path, data)
+        if not position:
+            self.tell("create", path)
         return position
 
     def read(self, path: str, position: int, length: int) -> Buffer:
         """Up to `length` bytes from `position`; shorter only at the end of the file."""
-        self._check("read", path)
-        data = bytes(self._file(path).content[position : position + length])
-        if data and self._take("rot", path):
-            at = self._chance.below(len(data))
-            data = data[:at] + bytes([data[at] ^ 1 << self._chance.below(8)]) + data[at + 1 :]
-        return data
+        if self._checking or (self.storage is None and not self.system.faults):
+            return bytes(self._file(path).content[position : position + length])
+        return (self.storage or self.open()).read(path, position, length)
 
     def size(self, path: str) -> int:
         """The length in bytes; 0 for a file that does not exist."""
-        file = self._names.get(path)
+        if self.storage is not None and not self._checking:
+            return self.storage.size(path)
+        file = self._find(path)
         return 0 if file is None else len(file.content)
 
     def truncate(self, path: str, length: int) -> None:
         """Cut the file to `length` bytes."""
-        self._check("truncate", path)
-        file = self._file(path)
-        if length < len(file.content):
-            self._used -= len(file.content) - length
-            del file.content[length:]
-            self._change(path, file, length, None)
-            self._tell("truncate", path)
+        storage, before = self.storage or self.open(), self.system.changes
+        storage.truncate(path, length)
+        if self.system.changes != before:
+            self.tell("truncate", path)
 
     def replace(self, path: str, data: Buffer) -> None:
         """Replace the content of a file. After a power cut the file has its whole old or its whole new content."""
-        self._check("replace", path)
-        self._need(len(data) - self.size(path))
-        if path in self._names and not self._names[path].replaced:
+        storage = self.storage or self.open()
+        if not self._replaced.setdefault(path, True) and self._find(path) is not None:
             raise InvariantBroken(f"{path} was appended to: it may not be replaced")
-        self._used += len(data) - self.size(path)
-        file = self._names.add(path, _File(bytes(data), replaced=True))
-        self._unsynced.add_file(path)
-        self._rename((path,), [(None, path, file)])
-        self._tell("replace", path)
+        storage.replace(path, data)
+        self._replaced[path] = True
+        self.tell("replace", path)
 
     def remove(self, path: str) -> None:
         """Delete a file, if it exists."""
-        self._check("remove", path)
-        file = self._names.remove(path)
-        if file is not None:
-            self._used -= len(file.content)
-            self._unsynced.discard_file(path)
-            self._rename((path,), [(path, None, file)])
-            self._tell("remove", path)
+        storage, before = self.storage or self.open(), self.system.changes
+        storage.remove(path)
+        self._replaced.pop(path, None)
+        if self.system.changes != before:
+            self.tell("remove", path)
 
     def rename(self, path: str, target: str) -> None:
         """Move a file or a whole folder. A file replaces the file at `target`; a folder needs a `target` that does not exist."""
-        self._check("rename", path)
-        moved = [path] if path in self._names else self._names.below(path)
-        if not moved:
-            raise StorageError(f"{path}: No such file or directory")
-        moves: _Moves = []
-        if path in self._names:
-            if self.list(target):
-                raise StorageError(f"{target}: Is a directory")
-            replaced = self._names.remove(target)
-            if replaced is not None:
-                self._used -= len(replaced.content)
-                self._unsynced.discard_file(target)
-                moves.append((target, None, replaced))
-            if self._names[path].replaced or (replaced is not None and replaced.replaced):
-                raise InvariantBroken(f"{path} or {target} was written by `replace`: it may not be renamed")
-        elif target in self._names or self.list(target):
-            raise StorageError(f"{target}: File exists")
-        for name in moved:
-            new = target + name[len(path) :]
-            file = self._names.add(new, self._names[name])
-            self._names.remove(name)
-            if self._unsynced.discard_file(name):
-                self._unsynced.add_file(new)
-            moves.append((name, new, file))
-        self._rename((path, target), moves)
-        self._tell("rename", target)
+        if self._replaced.get(path) or self._replaced.get(target):
+            raise InvariantBroken(f"{path} or {target} was written by `replace`: it may not be renamed")
+        (self.storage or self.open()).rename(path, target)
+        for old in [name for name in self._replaced if name == path or name.startswith(f"{path}/")]:
+            self._replaced[target + old[len(path) :]] = self._replaced.pop(old)
+        self.tell("rename", target)
 
     def list(self, folder: str) -> list[str]:
         """Return the sorted names in `folder` (`""` is the root). Names of folders end with `/`."""
-        return self._names.listed(folder)
+        if self.storage is not None and not self._checking:
+            return self.storage.list(folder)
+        return sorted(name + "/" if isinstance(node, Folder) else name for name, node in self._entries(folder).items())
 
     def mark_dirty(self, path: str) -> None:
         """Let the next sync cover this file, its bytes and its name, although an earlier process wrote them."""
-        self._file(path)
-        self._unsynced.add_file(path)
-        self._unsynced.add_name(path)
+        (self.storage or self.open()).mark_dirty(path)
 
     def sync_all(self) -> None:
         """Make all writes of this process durable. Raises `SyncFailed`."""
-        for running in self._running:
-            running.run()
-        sync = self.begin_sync()
-        self.end_sync(sync)
-        sync.run()
+        (self.storage or self.open()).sync_all()
 
     # the server's calls
+
+    def open(self, descriptors: int = 256) -> shipped.FileStorage:
+        """Start the storage of a new process, which finishes the replacements of the last one. Raises `SyncFailed`."""
+        if not self.system.is_folder(_ROOT):
+            self.system.root = _with_root(Folder())
+        self.system.most_descriptors = descriptors + 1  # and the lock
+        self.storage = shipped.FileStorage(ROOT, descriptors=descriptors, system=self.system)
+        return self.storage
 
     @property
     def dirty(self) -> bool:
         """Whether this process has written anything that no sync has begun to cover."""
-        return bool(self._unsynced)
+        return self.storage is not None and self.storage.dirty
 
     def dirty_in(self, folder: str) -> bool:
         """The same for one top-level folder."""
-        return self._unsynced.inside(folder)
+        return self.storage is not None and self.storage.dirty_in(folder)
 
     def dirty_outside(self, folder: str) -> bool:
         """The same for everything except one top-level folder."""
-        return self._unsynced.outside(folder)
+        return self.storage is not None and self.storage.dirty_outside(folder)
 
     def begin_sync(self, folder: str = "", *, without: str | None = None) -> Sync:
         """Begin a sync of all writes until now, of one top-level folder, or of all `without` one."""
-        paths, folders = self._unsynced.take(folder, without)
-        files = [self._names[path] for path in paths]
-        renamed = {one.number: one for name in folders for one in self._pending_in.get(name, ())}
-        changes = {file: file.flushed + len(file.pending) for file in files}
-        self._running.append(Sync(self, changes, [renamed[at] for at in sorted(renamed)], len(paths) + len(folders)))
-        self._running[-1].folder = folder
-        self._tell("sync-begin", folder)
-        return self._running[-1]
+        storage = self.storage or self.open()
+        sync = Sync(self, storage, storage.begin_sync(folder, without=without), folder)
+        self.tell("sync-begin", folder)
+        return sync
 
     def end_sync(self, sync: Sync | None = None) -> bool:
-        """End a sync, by default the newest, after it has succeeded or failed."""
-        self._running = self._running[:-1] if sync is None else [other for other in self._running if other is not sync]
-        return True
-
-    def complete(self, sync: Sync) -> None:
-        """Make the changes that a sync covers durable. Raises `SyncFailed`."""
-        self._sync_files(sync.files)
-        for renamed in sync.renamed:
-            if renamed in self._pending_names:
-                del self._pending_names[renamed]
-                for folder in renamed.folders:
-                    del self._pending_in[folder][renamed]
-                    if not self._pending_in[folder]:
-                        del self._pending_in[folder]
-                renamed.apply(self._durable_names)
-                for _, name, file in renamed.moves:
-                    if name is None:  # gone for good
-                        self._pending_files.pop(file, None)
-        self._tell("sync-end", sync.folder)
+        """End a sync, by default the newest, after it has succeeded or failed. Return whether that is done."""
+        if self.storage is None or (sync is not None and sync.storage is not self.storage):
+            return True
+        return self.storage.end_sync(None if sync is None else sync.shipped)
 
     def close(self) -> None:
         """End the use of the disk by one process. The next process does not know which writes were not synced."""
-        self._unsynced = Unsynced()
-        self._running = []
+        storage, self.storage = self.storage, None
+        if storage is not None:
+            storage.close()
+        self.system.end_process()
+        self._replaced.clear()
 
     # faults
 
     @property
+    def capacity(self) -> int | None:
+        """The most bytes that all files together may have. Until its sync, a replaced file needs room for both contents."""
+        return self.system.capacity
+
+    @capacity.setter
+    def capacity(self, capacity: int | None) -> None:
+        self.system.capacity = capacity
+
+    @property
     def lost_a_sync(self) -> bool:
-        """Whether readers see bytes that a failed sync has dropped. After a power cut they do not."""
-        return bool(self._dropped)
+        """Whether readers see bytes of the storage that a failed sync has dropped. After a power cut they do not."""
+        return any(path_of(file) not in OWN for file in self.system.dropped)
 
     def power_cut(self, chance: RandomNumbers | None = None) -> None:
         """Lose unsynced changes.
 
         `chance`, or else the chance of the disk, decides which ones. Without both, all are lost.
         """
-        chance = self._chance if chance is None else chance
-        names = dict(self._durable_names)
-        for renamed in self._pending_names:
-            if chance.below(2):
-                renamed.apply(names)
-        for file in self._pending_files | self._dropped:
-            file.durable = _survivor(file, chance) if file.pending else file.durable
-            file.content = bytearray(file.durable)
-            file.pending.clear()
-        self._forget_changes()
-        self._names = Names(names)
-        self._durable_names = dict(names)
-        self._used = sum(len(file.content) for file in names.values())
+        self.close()
+        self.system.power_cut(self._chance if chance is None else chance)
 
     def fail(
         self, operation: Operation, pattern: str = "*", *, after: int = 0, times: int = 1, full: bool = False
     ) -> None:
         """Let `times` calls fail on paths that match the shell pattern `pattern`. The first `after` calls still succeed."""
-        self._faults.append(_Fault(operation, pattern, after, times, full=full))
+        self.system.faults.append(DiskFault(operation, pattern, after, times, errno.ENOSPC if full else errno.EIO))
 
     def rot(self, path: str, position: int, mask: int = 1) -> None:
         """Change one stored byte."""
         file = self._file(path)
+        self.damaged = True
         file.content[position] ^= mask
         if position < len(file.durable):
             file.durable[position] ^= mask
 
-    def rot_reads(self, pattern: str = "*", *, after: int = 0, times: int = 1) -> None:
-        """Flip one bit in the result of reads of matching paths."""
-        self._faults.append(_Fault("rot", pattern, after, times, full=False))
+    def rot_reads(
+        self, pattern: str = "*", *, after: int = 0, times: int = 1, where: Callable[[bytes], int | None] | None = None
+    ) -> None:
+        """Flip one bit in the result of reads of matching paths. `where(data)` chooses the byte, or None to spare this read."""
+        self.damaged = True
+        self.system.faults.append(DiskFault("rot", pattern, after, times, where=where))
 
-    def misdirect(self, pattern: str = "*", *, after: int = 0, times: int = 1) -> None:
-        """Let appends to matching paths land in the wrong place of their file."""
-        self._faults.append(_Fault("misdirect", pattern, after, times, full=False))
+    def misdirect(
+        self, pattern: str = "*", *, after: int = 0, times: int = 1, first: Callable[[str], int] | None = None
+    ) -> None:
+        """Let appends to matching paths land in the wrong place of their file, but not before the position `first(path)`."""
+        self.damaged = True
+        self.system.faults.append(DiskFault("misdirect", pattern, after, times, first=first))
 
     def heal(self) -> None:
         """Cancel all faults that have not happened yet."""
-        self._faults.clear()
-
-    @contextmanager
-    def without_faults(self) -> Iterator[None]:
-        """Suspend all faults, so that a check can read the disk and leave the faults to the broker."""
-        faults, self._faults = self._faults, []
-        try:
-            yield
-        finally:
-            self._faults = faults
+        self.system.faults.clear()
 
     def wipe(self) -> None:
         """Replace the disk by an empty one."""
+        self.close()
         self.number += 1
-        self._names = Names()
-        self._durable_names.clear()
-        self._forget_changes()
-        self._used = 0
+        self.damaged = False
+        self.system.mount(Folder())
+
+    # for checks: they look at the files themselves, so they do not depend on the storage's memory, and do not change it
+
+    @contextmanager
+    def without_faults(self) -> Iterator[None]:
+        """Let a check read the disk without an effect on the run: it leaves the faults and the descriptors to the broker."""
+        before = self.system.faults, self._checking
+        self.system.faults, self._checking = DiskFaults(), True
+        try:
+            yield
+        finally:
+            self.system.faults, self._checking = before
 
     @property
     def used_bytes(self) -> int:
         """The sum of all files' lengths."""
-        return self._used
+        return self.system.used
 
     def durable_files(self, folder: str) -> dict[str, bytes]:
-        """The paths and the bytes in a top-level folder that every power cut leaves."""
-        return {path: bytes(file.durable) for path, file in self._durable_names.items() if _within(folder, path)}
+        """The paths and the bytes in a top-level folder after a power cut that loses all unsynced changes."""
+        return {path: bytes(file.durable) for path, file in self._files(folder, durable=True)}
+
+    def durable_read(self, path: str, position: int, length: int) -> bytes:
+        """The same for a part of one file. It is empty if such a power cut leaves no file at this path."""
+        file = self._find(path, durable=True)
+        return b"" if file is None else bytes(file.durable[position : position + length])
 
     def copy(self, folder: str = "", *, durable: bool = False) -> SimDisk:
         """Return an independent disk without faults, with all files or with those of one top-level folder.
@@ -403,147 +327,66 @@ class SimDisk:
         """
         other = SimDisk()
         other.number = self.number
-        for path, file in (self._durable_names if durable else self._names).items():
-            if _within(folder, path):
-                twin = _File(bytes(file.durable if durable else file.content), replaced=file.replaced)
-                other._durable_names[path] = other._names.add(path, twin)
-                other._used += len(twin.content)
+        data = self.system.find(_ROOT, durable=durable)
+        if isinstance(data, Folder):
+            other.system.mount(_with_root(data.copy(durable=durable, only=folder)))
         return other
-
-    def _tell(self, event: Event, path: str) -> None:
-        for observer in self.observers:
-            observer(event, path)
 
     def digest(self) -> str:
         """Return a SHA-256 hash of all names and of the bytes that a reader sees."""
         total = sha256()
-        for name in sorted(self._names):
-            content = self._names[name].content
-            total.update(f"{len(name)} {name} {len(content)} ".encode())
-            total.update(content)
+        for name, file in sorted(self._files(""), key=lambda one: one[0]):
+            total.update(f"{len(name)} {name} {len(file.content)} ".encode())
+            total.update(file.content)
         return total.hexdigest()
 
-    def _file(self, path: str) -> _File:
-        file = self._names.get(path)
+    def tell(self, event: Event, path: str) -> None:
+        """Call the observers."""
+        for observer in self.observers:
+            observer(event, path)
+
+    def _fsynced(self, node: File | Folder) -> None:
+        if self.observers and (path := path_of(node)) not in OWN:
+            self.tell("fsync", path)
+
+    def _entries(self, path: str, prefix: str = "", *, durable: bool = False) -> dict[str, File | Folder]:
+        """The entries of a folder that begin with `prefix`, as they will be when the next process has finished the replacements."""
+        folder = self.system.find(f"{_ROOT}/{path}", durable=durable)
+        if not isinstance(folder, Folder):
+            return {}
+        every = folder.durable if durable else folder.entries
+        entries = {name: node for name, node in every.items() if name.startswith(prefix)}
+        files = {name: node for name, node in entries.items() if "~" in name and isinstance(node, File)}
+        for name, target in shipped.replacements(files, lambda name: bytes(bytes_of(files[name], durable=durable))):
+            del entries[name]
+            if target is not None:
+                entries[target] = files[name]
+        return entries if path else {name: node for name, node in entries.items() if name not in OWN}
+
+    def _files(self, folder: str, *, durable: bool = False) -> Iterator[tuple[str, File]]:
+        for name, node in self._entries(folder, durable=durable).items():
+            path = f"{folder}/{name}" if folder else name
+            if isinstance(node, Folder):
+                yield from self._files(path, durable=durable)
+            else:
+                yield path, node
+
+    def _find(self, path: str, *, durable: bool = False) -> File | None:
+        folder, _, name = path.rpartition("/")
+        node = self._entries(folder, name, durable=durable).get(name)
+        return node if isinstance(node, File) else None
+
+    def _file(self, path: str) -> File:
+        file = self._find(path)
         if file is None:
             raise StorageError(f"{path}: No such file or directory")
         return file
 
-    def _need(self, more: int) -> None:
-        if self.capacity is not None and more > 0 and self._used + more > self.capacity:
-            raise StorageFull("No space left on device")
 
-    def _check(self, operation: Operation, path: str) -> None:
-        fault = self._take(operation, path)
-        if fault is not None:
-            raise (
-                StorageFull(f"{path}: No space left on device")
-                if fault.full
-                else StorageError(f"{path}: Input/output error")
-            )
-
-    def _take(self, operation: str, path: str) -> _Fault | None:
-        """Return the fault that applies to this call, if any, and count it as used."""
-        for fault in self._faults:
-            if fault.operation == operation and fnmatchcase(path, fault.pattern):
-                if fault.after:
-                    fault.after -= 1
-                    continue
-                fault.times -= 1
-                if not fault.times:
-                    self._faults.remove(fault)
-                return fault
-        return None
-
-    def _write(self, path: str, file: _File, position: int, data: bytes) -> None:
-        _overlay(file.content, position, data)
-        self._change(path, file, position, data)
-
-    def _change(self, path: str, file: _File, position: int, data: bytes | None) -> None:
-        file.pending.append((position, data))
-        self._pending_files[file] = None
-        self._unsynced.add_file(path)
-
-    def _rename(self, paths: tuple[str, ...], moves: _Moves) -> None:
-        """Note a change of the names `paths`, which moves these files."""
-        self._renames += 1
-        renamed = _Renamed(self._renames, tuple(dict.fromkeys(map(parent, paths))), moves)
-        self._pending_names[renamed] = None
-        for path in paths:
-            self._pending_in.setdefault(parent(path), {})[renamed] = None
-            self._unsynced.add_name(path)
-
-    def _sync_files(self, files: dict[_File, int]) -> None:
-        """Make the given number of changes of each file durable.
-
-        If the sync of a file fails, its pending changes are lost.
-        """
-        paths = [path for path, file in self._names.items() if file in files] if self._faults else []
-        failed = [path for path in paths if self._take("sync", path)]
-        for file in [self._names[path] for path in failed]:
-            file.flushed += len(file.pending)
-            file.pending.clear()
-            self._dropped[file] = None
-        for file, count in files.items():
-            file.flush(max(count - file.flushed, 0))
-            if not file.pending:
-                self._pending_files.pop(file, None)
-        if failed:
-            raise SyncFailed(f"{failed[0]}: Input/output error")
-
-    def _forget_changes(self) -> None:
-        self._pending_names.clear()
-        self._pending_in.clear()
-        self._pending_files.clear()
-        self._dropped.clear()
-        self.close()
-
-
-def _within(folder: str, path: str) -> bool:
-    return not folder or path == folder or path.startswith(f"{folder}/")
-
-
-def _apply(content: bytearray, position: int, data: bytes | None) -> None:
-    if data is None:
-        del content[position:]
-    else:
-        _overlay(content, position, data)
-
-
-def _overlay(content: bytearray, position: int, data: bytes) -> None:
-    if position > len(content):
-        content += bytes(position - len(content))
-    content[position : position + len(data)] = data
-
-
-def _survivor(file: _File, chance: RandomNumbers) -> bytearray:
-    """The content of a file after a power cut."""
-    content = bytearray(file.durable)
-    luck = chance.below(4)
-    if luck == 0:
-        return content
-    if luck == 1:
-        kept = len(file.pending)
-    elif luck == 2:
-        kept = chance.below(len(file.pending))  # these writes survive, and a part of the next one
-    else:
-        kept = 0
-    for position, data in file.pending[:kept]:
-        _apply(content, position, data)
-    rest = file.pending[kept:] if luck == 3 else file.pending[kept : kept + 1]
-    for position, data in rest:
-        fate = chance.below(4) if luck == 3 else 2 + chance.below(2)
-        if fate == 0:
-            continue
-        if fate == 1 or not data:
-            _apply(content, position, data)
-        elif fate == 2:
-            _overlay(content, position, data[: chance.below(len(data) + 1)])
-        else:
-            sectors = range(0, len(data), SECTOR)
-            _overlay(content, position, b"".join(_sector(data[at : at + SECTOR], chance) for at in sectors))
-    return content
-
-
-def _sector(data: bytes, chance: RandomNumbers) -> bytes:
-    return data if chance.below(2) else bytes(len(data))
+def _with_root(data: Folder) -> Folder:
+    """Return a file system that has only this data directory."""
+    for name in reversed(ROOT.parts[1:]):
+        above = Folder()
+        above.add(name, data)
+        data = above
+    return data

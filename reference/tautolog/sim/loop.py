@@ -394,7 +394,7 @@ class SimLoop(SocketLoop):
         A sync of many files takes several times as long.
         """
         owner = getattr(func, "__self__", None)
-        rounds = owner.rounds if isinstance(owner, Sync) else 1
+        duration_ns = self.machine.schedule(owner, self.call_now) if isinstance(owner, Sync) else self.machine.sync_ns
         future: SimFuture[T] = self.create_future()
 
         def work(_: None) -> None:
@@ -407,7 +407,7 @@ class SimLoop(SocketLoop):
             else:
                 future.set_result(result)
 
-        self.scheduler.after(rounds * self.machine.sync_ns, lambda _: self.call_now(work))
+        self.scheduler.after(duration_ns, lambda _: self.call_now(work))
         return future
 
     def set_default_executor(self, executor: Any) -> None:

@@ -13,7 +13,7 @@ from typing import Final, Protocol
 
 from tautolog.core.ports import Instant
 from tautolog.sim.choices import Choices
-from tautolog.sim.disk import SimDisk
+from tautolog.sim.disk import SimDisk, Sync
 from tautolog.sim.network import Connection, Network
 from tautolog.sim.scheduler import MICROSECOND, MILLISECOND, Clock, Scheduler
 
@@ -124,6 +124,7 @@ class Machine:
         self._interrupted: list[Tenant] = []
         self._cuts = site.choices.stream(f"cuts/{host}")
         self._whole_writes = 0
+        self._fsyncs = site.choices.stream(f"disk/{host}/fsyncs")
 
     def free_port(self, wanted: int) -> int:
         """Return `wanted`, or the next free port if it is 0. Raises `OSError` if the port is in use."""
@@ -152,6 +153,22 @@ class Machine:
             return 0
         self._whole_writes = self._cuts.below(2 * WHOLE_WRITES)
         return 1 + self._cuts.below(size - 1)
+
+    def schedule(self, sync: Sync, in_process: Callable[[Callable[[None], None]], None]) -> int:
+        """Give each file and folder of a sync the time at which it is durable. Return the duration of the whole sync.
+
+        `in_process(step)` calls `step` when the process runs, because the threads of a paused or killed process begin nothing.
+        """
+        duration_ns = sync.rounds * self.sync_ns
+        if sync.targets > 1 and duration_ns:
+            scheduler, wait_ns = self.site.scheduler, self._fsyncs.below(duration_ns)
+
+            def start(_: None) -> None:
+                for fsync in sync.start():
+                    scheduler.after(self._fsyncs.below(duration_ns - wait_ns), self.disk.system.finish, fsync)
+
+            scheduler.after(wait_ns, lambda _: in_process(start))
+        return duration_ns
 
     def drift(self, ppm: int) -> None:
         """Let the clock run fast by `ppm` parts per million, or slow if negative. Timers follow the clock."""

@@ -1,8 +1,8 @@
 """A broker's process in the simulated world: the shipped server (`tautolog.net.server`) around a node, on a simulated disk.
 
-The server is the real one. The simulated machine gives it the storage, the clocks, the log and the network. This module also does
-the work of an init system: it restarts a process that ended because of its disk. After a failed sync it restarts the machine first,
-because until then the kernel returns bytes that are not on the disk.
+The server, its storage and its use of the data directory are the real ones. The simulated machine gives them the system calls, the
+clocks, the log and the network. This module also does the work of an init system: it restarts a process that ended because of its
+disk. After a failed sync it restarts the machine first, because until then the kernel returns bytes that are not on the disk.
 """
 
 from __future__ import annotations
@@ -13,18 +13,20 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from tautolog.core.ports import StorageError, SyncFailed
+from tautolog.net.directory import Refused, claim, joined, kept_data, stopped_cleanly
 from tautolog.net.node import Fsync, Say
 from tautolog.net.server import DiskTooSlow, Endpoint, Server
-from tautolog.sim.disk import SimDisk
+from tautolog.sim.disk import ROOT, SimDisk
 from tautolog.sim.machine import Machine
 from tautolog.sim.process import NodeFailed, Process, State
 from tautolog.sim.scheduler import MILLISECOND
 
 RESTART_MS: Final = 1000
 """The delay before the restart of a process that ended because of its disk."""
-STOPPED_CLEANLY: Final = -1
-LOST: Final = -2
-"""`_last_boot` is one of these or the number of a boot of the machine. See `tautolog.net.directory.kept_data`."""
+DESCRIPTORS: Final = (256, 16, 8)
+"""Each run draws the number of descriptors for its files. With few, the storage closes and opens files all the time."""
+SHORT_CALLS: Final = (0, 0, 7)
+"""Each run draws `FileSystem.short_every`."""
 
 
 class ServerProcess(Process):
@@ -50,7 +52,7 @@ class ServerProcess(Process):
         self.adapt: Callable[[Any, Endpoint, Say], Endpoint] = lambda _node, endpoint, _say: endpoint
         """Changes each listener of each run, for example with `tautolog.sim.listeners.as_configured`."""
         self._make = make
-        self._last_boot = 0
+        self._limits = self.site.choices.stream(f"disk/{self.host}/limits")
         self._joined_run = 0
         self._stopping = False
         self._start_again = False
@@ -70,11 +72,7 @@ class ServerProcess(Process):
         if self.state is State.DOWN:
             if self.disk.lost_a_sync:
                 self.machine.power_off()
-            self.disk.close()  # the new process does not know the unsynced writes of the last one
             self._stopping = self._start_again = False
-            self.machine.power_on()
-            self.kept_data = self._last_boot in {self.machine.boots, STOPPED_CLEANLY}
-            self._last_boot = self.machine.boots if self.kept_data else LOST
             super().start()
         else:
             self._start_again = self._stopping
@@ -95,16 +93,37 @@ class ServerProcess(Process):
 
             return Endpoint(name, accept)
 
+        try:
+            self._open_directory()
+        except Refused as refusal:
+            if not isinstance(
+                refusal.__context__, OSError
+            ):  # only a fault of the disk may keep a broker from its own data
+                raise
+            self.report("error", str(refusal))
+            return StorageError(str(refusal))
         self.node = self._make(self.disk, self)
         endpoints = [self.adapt(self.node, endpoint(name, port), self.report) for name, port in self.listeners.items()]
         server = Server(self.node, self.disk, endpoints, fsync=self.fsync, now=self.instant, say=self.report)
         server.driver.stops_on_bugs = True
         loop.add_signal_handler(signal.SIGTERM, server.stop)
-        return await server.run(self._joined)
+        error = await server.run(self._joined)
+        if error is None:
+            stopped_cleanly(ROOT, self.disk.system)
+        return error
+
+    def _open_directory(self) -> None:
+        """The steps of `tautolog.net.run`, in its order."""
+        disk = self.disk
+        disk.close()  # the new process does not know the unsynced writes of the last one
+        disk.system.short_every = self._limits.pick(SHORT_CALLS)
+        claim(ROOT, system=disk.system)
+        disk.open(self._limits.pick(DESCRIPTORS))
+        self.kept_data = kept_data(ROOT, disk.system)
 
     def _joined(self) -> None:
         self._joined_run = self.runs
-        self._last_boot = self.machine.boots
+        joined(ROOT, self.disk.system)
 
     def _end(self) -> list[Any]:
         self.node = None
@@ -112,8 +131,6 @@ class ServerProcess(Process):
 
     def _ended(self, main: asyncio.Task[BaseException | None]) -> None:
         error = main.exception() or main.result()
-        if error is None and self._last_boot != LOST:
-            self._last_boot = STOPPED_CLEANLY
         if error is not None and not isinstance(error, (SyncFailed, StorageError, DiskTooSlow)):
             raise NodeFailed(self.name, error)
         if self._start_again or not self._stopping:

@@ -1,4 +1,4 @@
-"""The simulated disk and the real one have the same files after the same calls."""
+"""The storage has the same files after the same calls, on the simulated system calls and on the real ones."""
 
 import tempfile
 from pathlib import Path
@@ -110,8 +110,8 @@ class TwoDisks(RuleBasedStateMachine):
 
     @invariant()
     def used_bytes_are_correct(self):
-        names = [f"{folder}/{name}" for folder in "abc" for name in self.simulated.list(folder)] + ["top", "mark"]
-        assert self.simulated.used_bytes == sum(self.simulated.size(name) for name in names)
+        files = self.simulated.system.root.files()
+        assert self.simulated.used_bytes == sum(len(file.content) for file in files)
 
 
 TestTwoDisks = TwoDisks.TestCase

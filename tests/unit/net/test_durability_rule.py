@@ -41,7 +41,10 @@ def test_effect_is_released_by_the_last_sync_that_it_needs(effect, syncs_if_neve
             assert not held.end(series, series.begin())
         assert held.released == [effect] * (syncs > 0)
         held.disk.power_cut()
-        assert held.disk.list("") == [f"{METADATA_FOLDER}/", "orders-0/"][:syncs]
+        assert [name for name in held.disk.list("") if held.disk.list(name[:-1])] == [
+            f"{METADATA_FOLDER}/",
+            "orders-0/",
+        ][:syncs]
 
 
 def test_writes_during_a_sync_share_the_next_one():

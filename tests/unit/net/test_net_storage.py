@@ -13,10 +13,10 @@ import pytest
 from support import power
 from tautolog.core.ports import StorageError, StorageFull, SyncFailed
 from tautolog.core.records.crc32c import crc32c
-from tautolog.net import directory
 from tautolog.net import storage as storage_module
 from tautolog.net.directory import Refused, claim, joined, kept_data, stopped_cleanly
 from tautolog.net.storage import FileStorage
+from tautolog.net.system import REAL
 from tautolog.net.unsynced import SYNC_THREADS
 
 
@@ -441,7 +441,7 @@ def test_file_instead_of_a_directory_is_refused(tmp_path):
 def test_crash_and_power_cut_do_not_look_like_a_clean_stop(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "fsync", os.fsync)  # given back after the test
     power.remember(tmp_path / "shadow")
-    monkeypatch.setattr(directory, "boot_id", lambda: "first boot")
+    monkeypatch.setattr(REAL, "boot_id", lambda: "first boot")
     root = tmp_path / "data"
     os.close(claim(root)[1])
     assert not kept_data(root), "nothing was ever written"
@@ -455,8 +455,8 @@ def test_crash_and_power_cut_do_not_look_like_a_clean_stop(tmp_path, monkeypatch
         descriptor = os.open(path, os.O_RDONLY)
         os.fsync(descriptor)
         os.close(descriptor)
-    monkeypatch.setattr(directory, "boot_id", lambda: "second boot")
+    monkeypatch.setattr(REAL, "boot_id", lambda: "second boot")
     assert kept_data(root), "the last run stopped cleanly"
     power.survivors(tmp_path / "shadow", root, tmp_path / "after")
-    monkeypatch.setattr(directory, "boot_id", lambda: "third boot")
+    monkeypatch.setattr(REAL, "boot_id", lambda: "third boot")
     assert not kept_data(tmp_path / "after")

@@ -71,7 +71,7 @@ class TestSync:
         disk.end_sync()
         assert disk.dirty
         disk.power_cut()
-        assert disk.list("") == ["a/"]
+        assert list(disk.durable_files("")) == ["a/x"]
 
     @pytest.mark.parametrize("ends", ["a", "b"])
     def test_two_syncs_end_independently(self, ends):
@@ -81,7 +81,7 @@ class TestSync:
         syncs = {"b": disk.begin_sync(without="a"), "a": disk.begin_sync("a")}
         syncs[ends].run()
         disk.power_cut()
-        assert disk.list("") == [f"{ends}/"]
+        assert list(disk.durable_files("")) == [f"{ends}/x"]
 
     def test_covers_files_of_an_earlier_process_only_if_marked(self):
         disk = SimDisk()
@@ -93,7 +93,7 @@ class TestSync:
         disk.mark_dirty("b/x")
         disk.sync_all()
         disk.power_cut()
-        assert disk.list("") == ["b/", "c/"]
+        assert [disk.list(folder) for folder in "abc"] == [[], ["x"], ["x"]]
 
 
 class TestPowerCut:
@@ -406,6 +406,6 @@ def test_observers_get_the_events():
     disk.remove("a/y")
     disk.replace("z", b"")
     assert events == [
-        ("create", "a/x"), ("truncate", "a/x"), ("sync-begin", "a"), ("sync-end", "a"),
-        ("rename", "a/y"), ("remove", "a/y"), ("replace", "z"),
+        ("create", "a/x"), ("truncate", "a/x"), ("sync-begin", "a"), ("fsync", "a/x"), ("fsync", "a"), ("fsync", ""),
+        ("sync-end", "a"),         ("rename", "a/y"), ("remove", "a/y"), ("replace", "z"),
     ]  # fmt: skip
