@@ -156,7 +156,9 @@ class Invariants:
     def _committed_metadata_is_equal(self, checked: Checked) -> None:
         """Logs that have a record with the same offset and epoch have the same records before it."""
         quorum = checked.broker.quorum
-        log, start, end = quorum.log, max(checked.metadata_end, quorum.log.start_offset - 1), quorum.high_watermark
+        log, end = quorum.log, quorum.high_watermark
+        # The epoch before the start of the log is known only if the snapshot ends there. A crash can leave a later snapshot.
+        start = max(checked.metadata_end, log.start_offset - (log.snapshot.offset == log.start_offset))
         if end <= start:
             return
         self._metadata.setdefault(end, log.epoch_at(end - 1))

@@ -85,6 +85,8 @@ class ClusterClient(ClientNode):
         known = list(self.brokers.values()) or self._bootstrap
         if self._turn % 4 == 3:
             known = self._bootstrap
+        if self._attempt > 5:  # two searches that fail together would skip the same live broker for ever
+            return known[self.chance.below(len(known))]
         return known[self._turn % len(known)]
 
     def refresh_soon(self) -> None:
