@@ -2,6 +2,7 @@
 
 EXTRAS = {
     "aiokafka": "worker",
+    "coverage": "coverage",
     "distributed": "dask",
     "fakeredis": "testing",
     "google_crc32c": "worker",

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from concurrent.futures import Executor
 from contextlib import contextmanager
 from importlib import import_module
 from typing import Any, Final
@@ -18,8 +19,8 @@ class ClusterError(Exception):
 
 
 @contextmanager
-def dask_workers(address: str) -> Iterator[Callable[..., Iterator[Any]]]:
-    """A function like `map` that uses the workers of the Dask scheduler at this address. Raises `ClusterError`."""
+def dask_workers(address: str) -> Iterator[tuple[Executor, int]]:
+    """The workers of the Dask scheduler at this address, and their number. Raises `ClusterError`."""
     try:
         distributed: Any = import_module("distributed")
     except ImportError as error:
@@ -43,7 +44,7 @@ def dask_workers(address: str) -> Iterator[Callable[..., Iterator[Any]]]:
                 found = f"has Tautolog {version}" if isinstance(version, str) else f"has no Tautolog ({version})"
                 raise ClusterError(f"worker {worker} {found}; install version {__version__} there")
         with client.get_executor(pure=False) as pool:
-            yield pool.map
+            yield pool, len(client.nthreads())
 
 
 def _version() -> str:

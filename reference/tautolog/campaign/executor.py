@@ -2,47 +2,74 @@
 
 from __future__ import annotations
 
+import signal
 import time
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ProcessPoolExecutor
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Executor, Future, ProcessPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from multiprocessing import get_context
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from tautolog.campaign.dask_cluster import dask_workers
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.run import Result, RunFailed
 from tautolog.sim.plan import Plan, PlanError
 from tautolog.sim.shrinking import shrink
+from tautolog_checkers.guarantees import broken_guarantee
 
 SHRINK_SECONDS: Final = 110
 """No run begins later than this after the shrinking began."""
+AHEAD: Final = 8
+"""How many runs for each worker may wait or be finished behind the next result. Then one long run leaves no worker idle."""
+
+Map: TypeAlias = Callable[[Callable[[Any], Any], Iterable[Any]], Iterator[Any]]
+
+
+def _in_order(pool: Executor, workers: int, function: Callable[[Any], Any], items: Iterable[Any]) -> Iterator[Any]:
+    """Like `pool.map`, but it takes the items as it needs them, because a campaign with a time limit has no last seed."""
+    futures: deque[Future[Any]] = deque()
+    try:
+        for item in items:
+            futures.append(pool.submit(function, item))
+            if len(futures) > AHEAD * workers:
+                yield futures.popleft().result()
+        while futures:
+            yield futures.popleft().result()
+    finally:
+        for future in futures:
+            future.cancel()
 
 
 @contextmanager
-def _processes(jobs: int) -> Iterator[Callable[..., Iterator[Any]]]:
+def _pool(jobs: int) -> Iterator[Map]:
     """A function like `map` that uses `jobs` processes, which share no memory with this one."""
-    if jobs == 1:
+    # Ctrl-C reaches all processes of a terminal. It ends the workers at once and without a traceback.
+    pool = ProcessPoolExecutor(jobs, get_context("spawn"), signal.signal, (signal.SIGINT, signal.SIG_DFL))
+    try:
+        yield partial(_in_order, pool, jobs)
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)
+
+
+@contextmanager
+def _workers(jobs: int, dask: str | None = None) -> Iterator[Map]:
+    if dask is not None:
+        with dask_workers(dask) as (pool, workers):
+            yield partial(_in_order, pool, workers)
+    elif jobs == 1:
         yield map
     else:
-        with _pool(jobs) as pool:
-            yield pool.map
-
-
-@contextmanager
-def _pool(jobs: int) -> Iterator[ProcessPoolExecutor]:
-    with ProcessPoolExecutor(jobs, mp_context=get_context("spawn")) as pool:
-        try:
-            yield pool
-        finally:
-            pool.shutdown(wait=False, cancel_futures=True)
+        with _pool(jobs) as run_all:
+            yield run_all
 
 
 def run_seeds(
     seeds: Sequence[int], run: Callable[[int], Result], jobs: int = 1, dask: str | None = None
 ) -> Iterator[Result]:
     """Run all seeds in `jobs` processes, or on the workers of the Dask scheduler at the address `dask`. Raises `ClusterError`."""
-    with _processes(min(jobs, len(seeds))) if dask is None else dask_workers(dask) as run_all:
+    with _workers(min(jobs, len(seeds)), dask) as run_all:
         yield from run_all(run, seeds)
 
 
@@ -50,7 +77,7 @@ def run_seeds_twice(seeds: Sequence[int], run: Callable[[int], Result], jobs: in
     """Run each seed in two processes. Raises `RunFailed` if the runs are not the same."""
     half = (jobs + 1) // 2
     with _pool(half) as here, _pool(half) as there:
-        for result, again in zip(here.map(run, seeds), there.map(run, seeds), strict=True):
+        for result, again in zip(here(run, seeds), there(run, seeds), strict=True):
             if result.digest != again.digest:
                 digests = f"{result.digest} and {again.digest}"
                 raise RunFailed(f"seed {result.seed}, profile {result.profile}: two runs have the digests {digests}")
@@ -58,26 +85,33 @@ def run_seeds_twice(seeds: Sequence[int], run: Callable[[int], Result], jobs: in
 
 
 def _try_plan(plan: Plan) -> Result | None:
-    """Run a smaller plan. None if it cannot run: with constant decisions, the workload may lack a client that has a fault."""
+    """Run a smaller plan. None if it cannot run: with fewer features or constant decisions, the workload may lack a client that has a fault."""
     try:
         return run_plan(plan)
     except PlanError:
         return None
 
 
-def smaller(failure: Result, jobs: int = 1) -> Result:
-    """Find the same violation with fewer faults, clients and random decisions. This takes at most about two minutes."""
-    began, last = time.monotonic(), failure
-    violation = failure.verdict.forbidden[0]
+def _fails_alike(failure: Result, result: Result) -> bool:
+    """Whether a run has the violation of a failure. All broken invariants have one class, so their guarantees must agree, too."""
+    wanted, found = failure.verdict.forbidden[0], result.verdict.forbidden
+    if wanted not in found:
+        return False
+    return wanted != found[0] or broken_guarantee(result.verdict) == broken_guarantee(failure.verdict)
 
-    with _processes(jobs) as run_all:
+
+def smaller(failure: Result, jobs: int = 1) -> Result:
+    """Find the same violation with a smaller plan (`tautolog.sim.shrinking`). This takes at most about two minutes."""
+    began, last = time.monotonic(), failure
+
+    with _workers(jobs) as run_all:
 
         def first_failing(plans: Sequence[Plan]) -> int | None:
             nonlocal last
             if time.monotonic() - began > SHRINK_SECONDS:
                 return None
             for number, result in enumerate(run_all(_try_plan, plans)):
-                if result is not None and violation in result.verdict.forbidden:
+                if result is not None and _fails_alike(failure, result):
                     last = result
                     return number
                 if time.monotonic() - began > SHRINK_SECONDS:

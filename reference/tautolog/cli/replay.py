@@ -31,7 +31,7 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
     """
     from tautolog.campaign.plans import differences, known_bug, run_plan
     from tautolog.cli.models import write
-    from tautolog.cli.simulate import fields, print_result
+    from tautolog.cli.runs import fields, print_result
     from tautolog.core.protections import Protection
     from tautolog.drawing.page import render_page
     from tautolog.drawing.watching import Watch
@@ -58,6 +58,9 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
         printing.json_line({**fields(result, {}), "differences": changes})
     else:
         print_result(result, {})
+        if "features" in plan.workload:  # the plan does not say when and where its faults strike
+            for fault in result.struck:
+                printing.line(f"  fault: {fault}")
         if changes:
             printing.line(f"this is another run than before: {'; '.join(changes)}")
         else:

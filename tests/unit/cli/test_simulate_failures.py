@@ -1,11 +1,13 @@
 """A violated run saves its history and a picture. `tautolog check` gives the same verdict for the saved history."""
 
 import io
+import itertools
 import json
 import math
 import re
 import sys
 from contextlib import nullcontext
+from types import SimpleNamespace
 
 import attrs
 import click
@@ -16,6 +18,7 @@ from tautolog.campaign import executor
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Result, RunFailed, run_seed
+from tautolog.cli import campaigns
 from tautolog.cli.check import check
 from tautolog.cli.errors import Usage
 from tautolog.cli.simulate import simulate
@@ -149,11 +152,14 @@ def test_fix_that_the_broker_does_not_have_is_refused_in_one_sentence(name, prob
         ("MEMBER_EPOCH_FENCE", "consumer-groups"),
     ],
 )
-def test_profile_has_the_clients_that_a_bug_needs(fix, profile, monkeypatch):
+def test_search_uses_swarm_or_a_traceable_profile_with_the_clients_that_a_bug_needs(
+    fix, profile, monkeypatch, tmp_path
+):
     runs = []
     monkeypatch.setattr(executor, "run_seeds", lambda _, run, *__: runs.append(run) or [])
     CliRunner().invoke(simulate, ["--without", fix], standalone_mode=False)
-    assert [run.keywords["profile"].name for run in runs] == [profile]
+    CliRunner().invoke(simulate, ["--without", fix, "--trace", str(tmp_path)], standalone_mode=False)
+    assert [run.keywords["profile"].name for run in runs] == ["swarm", profile]
 
 
 @pytest.mark.slow
@@ -171,11 +177,10 @@ def test_plan_of_a_failure_becomes_smaller(monkeypatch):
 def test_doublecheck_compares_two_runs_of_each_seed(run, monkeypatch):
     digests = iter("aaab")
 
-    class Pool:
-        def map(self, function, seeds):
-            return (attrs.evolve(result(lost=False, seed=seed), digest=next(digests)) for seed in seeds)
+    def run_all(function, seeds):
+        return (attrs.evolve(result(lost=False, seed=seed), digest=next(digests)) for seed in seeds)
 
-    monkeypatch.setattr(executor, "_pool", lambda _: nullcontext(Pool()))
+    monkeypatch.setattr(executor, "_pool", lambda _: nullcontext(run_all))
     runs = executor.run_seeds_twice([1, 2], run_seed)
     assert next(runs).seed == 1
     with pytest.raises(RunFailed, match="seed 2, profile calm: two runs have the digests a and b"):
@@ -233,3 +238,91 @@ def test_campaign_without_a_fix_says_that_no_run_shows_the_bug(run):
 def test_too_many_seeds_are_refused():
     with pytest.raises(Usage, match="a campaign has at most"):
         simulate.main(["--seeds", f"0..{2**63 - 1}"], standalone_mode=False)
+
+
+@pytest.fixture
+def timed(tmp_path, monkeypatch):
+    """Runs `tautolog simulate`, where `make` gives the result of a seed, which takes 25 seconds. Returns the end of the command."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(executor, "smaller", lambda failure, _: failure)
+
+    def command(make, line):
+        monkeypatch.setattr(campaigns, "time", SimpleNamespace(perf_counter=itertools.count(0, 25).__next__))
+        monkeypatch.setattr(executor, "run_seeds", lambda seeds, *_: map(make, seeds))
+        return CliRunner().invoke(simulate, line.split(), standalone_mode=False, catch_exceptions=False)
+
+    return command
+
+
+def holding(seed):
+    return result(lost=False, seed=seed)
+
+
+def test_campaign_ends_with_its_time_and_says_how_to_repeat_it(timed):
+    ended = timed(holding, "--minutes 2")
+    assert ended.return_value == 0
+    assert ended.stderr == "after 75 s, 3 seeds: 3 holds\n"
+    assert ended.stdout.startswith("5 seeds: 5 holds; ")
+    assert ended.stdout.endswith("\nrepeat: tautolog simulate --profile swarm --seeds 0..4\n")
+    document = json.loads(timed(holding, "--minutes 30s --seeds 40..99 --profile calm --fsync never --json").stdout)
+    assert document["repeat"] == "tautolog simulate --profile calm --seeds 40..41 --fsync never"
+    assert [entry["seed"] for entry in document["seeds"]] == [40, 41]
+
+
+def test_long_campaign_prints_its_first_failures_and_saves_all(timed, tmp_path):
+    ended = timed(lambda seed: result(lost=seed % 20 == 0, seed=seed), "--seeds 0..120")
+    assert ended.return_value == 1
+    assert re.findall(r"^seed (\d+)", ended.stdout, re.MULTILINE) == ["0", "20", "40", "60", "80"]
+    assert "\n2 more failures: see tautolog-simulation\n121 seeds: 114 holds, 7 violated; " in ended.stdout
+    assert len(list(tmp_path.glob("tautolog-simulation/*.json"))) == 7
+
+
+def interrupt(*_):
+    raise KeyboardInterrupt
+
+
+def test_ctrl_c_prints_the_totals(timed):
+    ended = timed(lambda seed: holding(seed) if seed < 2 else interrupt(), "--seeds 0..9")
+    assert ended.return_value == 130
+    assert "\n2 seeds: 2 holds; " in ended.stdout
+    assert ended.stdout.endswith("\nrepeat: tautolog simulate --profile default --seeds 0..1\n")
+    assert timed(interrupt, "--minutes 1 --coverage").stdout == "no seed has finished\n"
+    document = json.loads(timed(interrupt, "--minutes 1 --json").stdout)
+    assert (document["verdict"], document["interrupted"], document["repeat"]) == ("unknown", True, None)
+
+
+def test_ctrl_c_during_the_shrinking_keeps_the_failure(timed, monkeypatch, tmp_path):
+    monkeypatch.setattr(executor, "smaller", interrupt)
+    ended = timed(lambda seed: result(lost=True, seed=seed), "--minutes 5")
+    assert ended.return_value == 1
+    assert "\n1 seed: 1 violated; " in ended.stdout
+    assert (tmp_path / "tautolog-simulation" / "0.json").exists()
+
+
+def test_failure_of_swarm_names_its_features(run):
+    failed = result(lost=True)
+    workload = {"profile": "swarm", "brokers": 3, "features": ["admin", "compaction"]}
+    said = run(attrs.evolve(failed, plan=attrs.evolve(failed.plan, workload=workload)))[1]
+    assert "\n  features: admin, compaction (3 brokers, --fsync always)\n" in said
+
+
+@pytest.mark.parametrize(("arguments", "fsync"), [([], None), (["--fsync", "always"], "always")])
+def test_seeds_choose_their_fsync_unless_the_user_does(arguments, fsync, monkeypatch):
+    runs = []
+    monkeypatch.setattr(executor, "run_seeds", lambda _, run, *__: runs.append(run) or [])
+    CliRunner().invoke(simulate, ["--profile", "swarm", *arguments], standalone_mode=False)
+    assert [run.keywords["fsync"] for run in runs] == [fsync]
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ("--minutes 0", "is not in the range"),
+        ("--minutes soon", "write a number of minutes"),
+        ("--minutes 1 --seeds 5", "--seeds 5 is only one seed"),
+        ("--profile swarm --trace traces", "the profile swarm has steps that traces cannot describe"),
+    ],
+)
+def test_wrong_campaign_is_refused(line, words):
+    with pytest.raises(click.ClickException, match=words):
+        simulate.main(line.split(), standalone_mode=False)

@@ -1,0 +1,266 @@
+"""Follows the campaign of `tautolog simulate`: shows its progress, ends it, and prints its failures and its totals."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections import Counter
+from collections.abc import Generator, Iterator
+from contextlib import nullcontext
+from pathlib import Path
+from typing import Any
+
+import attrs
+
+from tautolog.campaign import executor
+from tautolog.campaign.coverage import Coverage, FileCoverage, counts_statements
+from tautolog.campaign.profiles import Profile
+from tautolog.campaign.run import Result
+from tautolog.cli import printing, runs
+from tautolog.cli.printing import count
+from tautolog.core.situations import Situation
+from tautolog.extras import how_to_install
+from tautolog_checkers import Outcome
+
+VERDICTS = ("holds", "unknown", "violated")
+"""The names of the outcomes, from the best to the worst."""
+INTERRUPTED = 130
+MOST_LINES = 100
+"""A campaign with more seeds, or with a time limit, prints no line for a run that holds."""
+MOST_FAILURES = 5
+"""Such a campaign prints only this many failures, because one bug can cause hundreds. It saves all of them."""
+PROGRESS_SECONDS = 60
+"""The time between two lines of progress, if there is no terminal for a bar."""
+LEAST_COVERED = 10
+
+
+@attrs.frozen
+class Campaign:
+    """The arguments that decide the runs. The time decides only how many of the seeds run."""
+
+    profile: Profile
+    seeds: range
+    minutes: float | None
+    fsync: str | None
+    without: tuple[str, ...]
+
+    @property
+    def is_long(self) -> bool:
+        """Whether one line for each seed would be too much."""
+        return self.minutes is not None or len(self.seeds) > MOST_LINES
+
+    def command(self, length: int) -> str | None:
+        """The command that repeats the first `length` runs. None if there are none."""
+        if not length:
+            return None
+        options = [f"--profile {self.profile.name}", f"--seeds {self.seeds[0]}..{self.seeds[length - 1]}"]
+        options += [f"--fsync {self.fsync}"] if self.fsync else []
+        return " ".join(["tautolog simulate", *options, *(f"--without {name}" for name in self.without)])
+
+
+class Totals:
+    """Counts the results of a campaign."""
+
+    def __init__(self) -> None:
+        self._began = time.perf_counter()
+        self.seconds = 0.0
+        """The time up to the last result."""
+        self.worst = 0
+        self.verdicts: Counter[int] = Counter()
+        self.virtual_ms = 0
+        self.faults: Counter[str] = Counter()
+        self.reached: Counter[str] = Counter()
+
+    def add(self, result: Result) -> None:
+        """Count one result."""
+        self.seconds = time.perf_counter() - self._began
+        self.worst = max(self.worst, result.outcome)
+        self.verdicts[result.outcome] += 1
+        self.virtual_ms += result.virtual_ms
+        self.faults.update(result.faults)
+        self.reached.update(result.reached)
+
+    @property
+    def seeds(self) -> int:
+        """The number of results."""
+        return self.verdicts.total()
+
+    @property
+    def outcomes(self) -> str:
+        """How many seeds have each verdict."""
+        found = [f"{self.verdicts[number]} {name}" for number, name in enumerate(VERDICTS) if self.verdicts[number]]
+        return f"{count(self.seeds, 'seed')}: {', '.join(found)}" if found else "no seed has finished"
+
+    def __str__(self) -> str:
+        speed = f"{self.seeds / max(self.seconds, 0.001):.2g} seeds/s"
+        size = f"; {self.virtual_ms / 1000:.0f} simulated seconds in {self.seconds:.1f} s, {speed}"
+        return self.outcomes + (size if self.seeds else "")
+
+    def as_json(self) -> dict[str, Any]:
+        """The totals for `--json`."""
+        return {
+            "verdict": VERDICTS[self.worst] if self.seeds else "unknown",
+            **{name: self.verdicts[number] for number, name in enumerate(VERDICTS)},
+            "seconds": round(self.seconds, 3),
+            "virtual_ms": self.virtual_ms,
+            "faults": dict(self.faults.most_common()),
+            "situations": {name: self.reached[name] for name in Situation},
+        }
+
+    def print(self, *, missed: bool) -> None:
+        """Print the totals. With `missed`, name the situations that no run has reached."""
+        printing.line(str(self))
+        if self.seeds <= 1:  # its own line has the faults, and one run cannot reach much
+            return
+        for title, counts in (("faults", self.faults), ("rare situations", self.reached)):
+            if counts:
+                printing.line(f"{title}: {', '.join(f'{name} {number}' for name, number in counts.most_common())}")
+        if missed and (names := [name for name in Situation if not self.reached[name]]):
+            printing.line(f"not reached: {', '.join(names)}")
+
+
+class Report:
+    """Saves and prints the results of one campaign. `jobs` processes make its first failure smaller."""
+
+    def __init__(
+        self, campaign: Campaign, *, jobs: int, out: Path | None, trace: Path | None, coverage: bool, as_json: bool
+    ) -> None:
+        self._campaign = campaign
+        self._jobs = jobs
+        self._out = out
+        self._trace = trace
+        self._coverage = Coverage(features=campaign.profile.swarm) if coverage else None
+        self._as_json = as_json
+        self._totals = Totals()
+        self._entries: list[dict[str, Any]] = []
+        self._interrupted = False
+
+    def follow(self, results: Generator[Result, None, None]) -> int:
+        """Take results until the seeds or the time are over, or until Ctrl-C. Return the exit code."""
+        minutes = self._campaign.minutes
+        try:
+            for result in self._with_progress(results):
+                self._take(result, results)
+                if minutes is not None and self._totals.seconds >= 60 * minutes:
+                    break
+        except KeyboardInterrupt:
+            self._interrupted = True
+        results.close()
+        if self._as_json:
+            printing.json_line(self._json())
+        else:
+            self._print_totals()
+        return INTERRUPTED if self._interrupted and not self._totals.worst else (0, 2, 1)[self._totals.worst]
+
+    def _with_progress(self, results: Iterator[Result]) -> Iterator[Result]:
+        """Yield the results and count them. A terminal gets a progress bar, and the log of a long campaign gets lines."""
+        from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
+
+        totals, seeds, minutes = self._totals, len(self._campaign.seeds), self._campaign.minutes
+        counted = [MofNCompleteColumn()] if minutes is None else []
+        columns = (BarColumn(), *counted, TimeRemainingColumn(), TextColumn("{task.description}"))
+        console = printing.console(stderr=True)
+        shown = sys.stderr.isatty() and console.is_interactive and seeds > 1
+        bar = Progress(*columns, console=console, transient=True, auto_refresh=False)
+        task = bar.add_task("", total=seeds if minutes is None else 60 * minutes)
+        printed = 0.0
+        while True:
+            if not shown and self._campaign.is_long and totals.seconds >= printed + PROGRESS_SECONDS:
+                printed = totals.seconds
+                printing.line(f"after {totals.seconds:.0f} s, {totals.outcomes}", err=True)
+            with bar if shown else nullcontext():  # the bar is erased before the caller prints
+                result = next(results, None)
+            if result is None:
+                return
+            totals.add(result)
+            bar.update(task, completed=totals.seeds if minutes is None else totals.seconds, description=totals.outcomes)
+            yield result
+
+    def _take(self, result: Result, results: Generator[Result, None, None]) -> None:
+        if self._coverage is not None:
+            self._coverage.add(result)
+        for model, content in result.traces.items():
+            assert self._trace is not None
+            runs.write(self._trace / f"{result.seed}-{model}.jsonl", content)
+        # only the first failure is made smaller, because this takes time
+        if result.outcome is not Outcome.VIOLATED or self._totals.verdicts[Outcome.VIOLATED] > 1:
+            self._show(result)
+            return
+        if self._campaign.without:
+            results.close()  # the campaign ends here, and the shrinking needs the cores
+            if not self._as_json:
+                printing.line(f"found after {self._totals.seconds:.1f} s")
+        if sys.stderr.isatty():
+            printing.line(
+                f"seed {result.seed} is violated; making its plan smaller takes at most two minutes", err=True
+            )
+        try:
+            result = executor.smaller(result, self._jobs)
+        finally:  # Ctrl-C must not lose the failure
+            self._show(result)
+
+    def _failures(self) -> int:
+        return self._totals.seeds - self._totals.verdicts[Outcome.HOLDS]
+
+    def _show(self, result: Result) -> None:
+        files = runs.keep(result, self._out)
+        if self._as_json:
+            self._entries.append(runs.fields(result, files) | {"replay": result.replay})
+        elif not self._campaign.is_long or (result.outcome and self._failures() <= MOST_FAILURES):
+            runs.print_result(result, files)
+
+    def _json(self) -> dict[str, Any]:
+        return {
+            **self._totals.as_json(),
+            "interrupted": self._interrupted,
+            "repeat": self._campaign.command(self._totals.seeds),
+            **({} if self._coverage is None else {"coverage": _coverage_as_json(self._coverage)}),
+            "seeds": self._entries,
+        }
+
+    def _print_totals(self) -> None:
+        campaign, totals = self._campaign, self._totals
+        if campaign.is_long and self._failures() > MOST_FAILURES:
+            more = count(self._failures() - MOST_FAILURES, "more failure")
+            printing.line(f"{more}: see {self._out or runs.FALLBACK}")
+        totals.print(missed=self._coverage is None)
+        if self._coverage is not None and totals.seeds:
+            _print_coverage(self._coverage)
+        if totals.seeds and (campaign.minutes is not None or self._interrupted):
+            printing.line(f"repeat: {campaign.command(totals.seeds)}")
+        if not totals.verdicts[Outcome.VIOLATED]:
+            for name in campaign.without:
+                printing.line(f"no run shows the bug; `tautolog replay {name}` runs faults that show it")
+
+
+def _statements(files: list[FileCoverage]) -> tuple[int, int]:
+    """The number of statements that have run, and of all statements."""
+    total = sum(one.statements for one in files)
+    return total - sum(len(one.missing) for one in files), total
+
+
+def _coverage_as_json(coverage: Coverage) -> dict[str, Any]:
+    files, statements = coverage.files(), None
+    if files is not None:
+        run, total = _statements(files)
+        statements = {"run": run, "total": total, "files": [one._asdict() for one in files if one.missing]}
+    return {"not_reached": coverage.missed(), "statements": statements}
+
+
+def _print_coverage(coverage: Coverage) -> None:
+    printing.line("coverage:")
+    for kind, missed in coverage.missed().items():
+        total = len(coverage.all[kind])
+        names = f"; not reached: {', '.join(missed)}" if missed else ""
+        printing.line(f"  {kind}: {total - len(missed)} of {total}{names}")
+    files = coverage.files()
+    if files is None:
+        advice = "install it on the workers, too" if counts_statements() else how_to_install("coverage")
+        printing.line(f"  statements: counting them needs coverage.py; {advice}")
+        return
+    run, total = _statements(files)
+    printing.line(
+        f"  statements of core: {run} of {total} ({1000 * run // total / 10} %); the files that miss the most:"
+    )
+    for one in files[:LEAST_COVERED]:
+        printing.line(f"    {one.file}: {one.statements - len(one.missing)} of {one.statements}")

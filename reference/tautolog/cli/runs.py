@@ -1,0 +1,104 @@
+"""Saves and prints one simulated run, for `tautolog simulate` and `tautolog replay`."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from tautolog.cli import printing
+from tautolog.cli.errors import Usage
+from tautolog.cli.printing import count
+
+if TYPE_CHECKING:
+    from tautolog.campaign.run import Result
+
+FALLBACK = "tautolog-simulation"
+"""The folder for runs that do not hold, if the user gave none."""
+
+
+def make_folder(folder: Path, option: str = "--out") -> None:
+    """Create the folder that an option names."""
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        raise Usage(f"{option} {folder}: {os.strerror(error.errno or 0)}") from error
+
+
+def keep(result: Result, out: Path | None) -> dict[str, Path]:
+    """Write the history if the user gave `--out`. If the run does not hold, also write its plan and a page.
+
+    Return the path of each kind of file.
+    """
+    if out is None and not result.outcome:
+        return {}
+    folder = out or Path(FALLBACK)
+    if out is None:
+        make_folder(folder)
+    path = folder / f"{result.seed}.jsonl"
+    write(path, result.history)
+    if not result.outcome:
+        return {"history": path}
+    from tautolog_checkers.history.jsonl import read_lines
+    from tautolog_checkers.history.problems import Problems
+    from tautolog_checkers.report.page import render_page
+
+    picture, plan = path.with_suffix(".html"), path.with_suffix(".json")
+    write(plan, result.plan.text().encode())
+    history = read_lines(result.history, Problems(str(path), lenient=True))
+    write(picture, render_page(history, result.verdict, f"seed {result.seed}, {result.profile}").encode())
+    return {"history": path, "picture": picture, "plan": plan}
+
+
+def write(path: Path, content: bytes) -> None:
+    """Write a file, or end the command with one sentence."""
+    try:
+        path.write_bytes(content)
+    except OSError as error:
+        raise Usage(f"{path}: {os.strerror(error.errno or 0)}") from error
+
+
+def fields(result: Result, files: dict[str, Path]) -> dict[str, Any]:
+    """The result of a run for `--json`. `files` has the path of each kind of file."""
+    return {
+        "seed": result.seed,
+        "verdict": str(result.outcome),
+        "reason": result.verdict.reason,
+        "digest": result.digest,
+        "profile": result.profile,
+        "fsync": result.fsync,
+        "without": list(result.plan.without),
+        "brokers": result.plan.workload.get("brokers"),
+        "features": result.plan.workload.get("features", []),
+        "operations": result.verdict.operations,
+        "events": result.events,
+        "steps": result.steps,
+        "virtual_ms": result.virtual_ms,
+        "faults": result.faults,
+        "situations": list(result.reached),
+        "anomalies": result.verdict.anomalies,
+        **{kind: str(files[kind]) if kind in files else None for kind in ("history", "picture", "plan")},
+    }
+
+
+def print_result(result: Result, files: dict[str, Path]) -> None:
+    """Print the result of a run. `files` has the path of each kind of file."""
+    from tautolog_checkers.guarantees import broken_guarantee
+
+    faults = ", ".join(f"{name} {number}" for name, number in result.faults.items()) or "no faults"
+    size = f"{result.verdict.operations} operations in {result.virtual_ms / 1000:.1f} simulated seconds"
+    printing.line(f"seed {result.seed}: {result.outcome} {result.digest} ({size}; {faults})")
+    if result.outcome:
+        guarantee = broken_guarantee(result.verdict)
+        if guarantee is not None:
+            printing.line(f"  broken guarantee: {guarantee}")
+        printing.line(f"  {'found' if result.outcome == 2 else 'unknown'}: {result.verdict.reason}")
+        work = result.plan.workload
+        if "features" in work:
+            features = ", ".join(work["features"]) or "none"
+            printing.line(f"  features: {features} ({count(work['brokers'], 'broker')}, --fsync {result.fsync})")
+        for kind, path in files.items():
+            printing.line(f"  {kind}: {path}")
+        if "plan" in files:
+            printing.line(f"  replay: tautolog replay {shlex.quote(str(files['plan']))}")

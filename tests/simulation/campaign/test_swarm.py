@@ -1,0 +1,99 @@
+"""Seeds of the profile `swarm` hold, and a seed, its command and its plan give the same run in any process."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from functools import cache
+
+import attrs
+import pytest
+
+from tautolog.campaign.plans import run_plan
+from tautolog.campaign.profiles import PROFILES
+from tautolog.campaign.run import run_seed
+from tautolog.campaign.swarm.features import draw_mix
+from tautolog.drawing.page import render_page
+from tautolog.drawing.watching import Watch
+from tautolog.net.node import Fsync
+from tautolog.sim.choices import Seeded
+from tautolog.sim.faults import Fault
+from tautolog.sim.plan import from_json
+
+SWARM = PROFILES["swarm"]
+TAUTOLOG = [sys.executable, "-m", "tautolog"]
+
+
+@cache
+def swarm(seed):
+    return run_seed(seed, SWARM)
+
+
+def first_seed(wanted):
+    return next(seed for seed in range(1000) if wanted(draw_mix(Seeded(seed))))
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_seed_holds(seed):
+    assert not swarm(seed).outcome, swarm(seed).verdict.reason
+
+
+def test_saved_plan_gives_the_run_of_its_seed_also_when_it_is_watched():
+    result, watch = swarm(0), Watch()
+    again = run_plan(from_json(json.loads(result.plan.text())), watch)
+    assert again.digest == result.digest
+    assert again.plan.edited() == []
+    assert f"Features: {', '.join(result.plan.workload['features'])}." in render_page(watch, again, "seed 0")
+
+
+def test_command_of_a_result_repeats_it_in_a_process_with_another_hash_seed(tmp_path):
+    result = swarm(first_seed(lambda mix: mix.fsync is not Fsync.ALWAYS and mix.brokers == 3))
+    assert result.fsync != "always"
+    command = [*TAUTOLOG, *result.replay.split()[1:], "--json"]
+    environment = os.environ | {"PYTHONHASHSEED": "4242"}
+    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=True)
+    assert [entry["digest"] for entry in json.loads(done.stdout)["seeds"]] == [result.digest]
+
+
+def test_given_fsync_replaces_the_choice_of_each_seed():
+    for fsync in Fsync:
+        assert {draw_mix(Seeded(seed), fsync).fsync for seed in range(50)} == {fsync}
+
+
+@pytest.mark.slow
+def test_page_shows_when_and_where_a_triggered_fault_struck():
+    plan, watch = swarm(0).plan, Watch()
+    faults = [
+        Fault(0, "pause", ("@node",), 200, on="handled:produce"),
+        Fault(0, "kill", ("@node",), on="sync", skip=10**6),
+    ]
+    result = run_plan(attrs.evolve(plan, faults=faults, workload={**plan.workload, "brokers": 1, "seconds": 1}), watch)
+    (struck,) = result.struck
+    page = render_page(watch, result, "triggered")
+    assert f'{struck.at_ms / 1000:.3f} s</time><a href="#m' in page
+    assert "pause: broker-1 for 0.2 s, on handled:produce" in page
+    assert "@node" not in page
+
+
+@pytest.mark.nightly
+def test_ctrl_c_ends_a_campaign_with_its_workers_and_prints_its_totals(tmp_path):
+    command = [*TAUTOLOG, "simulate", "--minutes", "60", "--jobs", "2", "--out", str(tmp_path), "--json"]
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    with subprocess.Popen(command, text=True, start_new_session=True, **pipes) as process:
+        assert process.stderr.readline().startswith("after ")
+        os.killpg(process.pid, signal.SIGINT)
+        out, err = process.communicate()
+    assert (process.returncode, err) == (130, "")
+    entries = json.loads(out)["seeds"]
+    assert [entry["digest"] for entry in entries[:3]] == [swarm(seed).digest for seed in range(3)]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("first", range(0, 2000, 100))
+def test_many_seeds_hold_and_their_plans_repeat_them(first):
+    for seed in range(first, first + 100):
+        result = run_seed(seed, SWARM)
+        assert not result.outcome, f"{result.verdict.reason}; {result.replay}"
+        if seed % 10 == 0:
+            assert run_plan(result.plan).digest == result.digest, result.replay
