@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from support.nodes import CLIENTS, Chance, NodeProcess, Nodes, directory_id
 from support.stepper import WALL_MS
-from tautolog.campaign.invariants import Invariants
+from tautolog.campaign.checks.samples import Invariants
 from tautolog.core.broker import Broker
 from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest

@@ -20,13 +20,12 @@ from tautolog import __version__
 from tautolog.campaign import sharing
 from tautolog.campaign.applications import SharedState
 from tautolog.campaign.checks import Check, Running, loading, steps
+from tautolog.campaign.checks.basic import BasicChecks
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.faults import Nemesis
-from tautolog.campaign.invariants import Invariants
 from tautolog.campaign.old_names import OldResult
 from tautolog.campaign.participants import Participants
 from tautolog.campaign.profiles import Profile
-from tautolog.campaign.step_invariants import with_checked_steps
 from tautolog.campaign.swarm import settings
 from tautolog.campaign.swarm.clients import Swarm, rules_of
 from tautolog.campaign.swarm.ending import SwarmEnding
@@ -155,9 +154,7 @@ class Run:
         self.fsync = fsync or Fsync.ALWAYS
         self.without = tuple(sorted(without))
         self.reached: set[Situation] = set()
-        make_broker = with_checked_steps(
-            partial(make_broker, without=frozenset(map(Protection, self.without)), reached=self.reached)
-        )
+        make_broker = partial(make_broker, without=frozenset(map(Protection, self.without)), reached=self.reached)
         self.world = World(choices)
         self.recorder = Recorder(lambda: self.world.now_ns)
         self.shared = SharedState(self.recorder, dict(sharing.TOPICS if profile.group_protocol == "share" else TOPICS))
@@ -166,15 +163,16 @@ class Run:
         self._traces = Traces(lambda: self.world.now_ns, make_broker, next(iter(TOPICS))) if traced or models else None
         if self._traces is not None:
             make_broker = self._traces.make_broker
-        self._checks: list[Check] = []
+        self._checks: list[Check] = [BasicChecks()]
         self._limits: dict[str, int] = {}
         self.participants: Participants
+        make_broker = partial(self._watched, make_broker)
         if mix is None:
             self.participants = Workload(self.world, self.shared, profile, self.fsync, make_broker, configs, members)
         else:
-            self._checks = [*steps.checks(self.world, mix), *loading.checks()]
+            self._checks = [*steps.checks(mix), *loading.checks()]
             self._limits = settings.limits(choices, mix)
-            self.participants = Swarm(self.world, self.shared, mix, partial(self._watched, make_broker))
+            self.participants = Swarm(self.world, self.shared, mix, make_broker)
             prepare_world(self.world, [broker.name for broker in self.participants.brokers])
         self.participants.wanted = clients
         self.brokers = [broker.name for broker in self.participants.brokers]
@@ -182,7 +180,6 @@ class Run:
         self.world.on_end = self.recorder.crashed
         self._plan = plan
         self._models = models
-        self._invariants = Invariants()
         self.nemesis = Nemesis(self.world, self.recorder, ())
         self._draw_character()
 
@@ -225,7 +222,7 @@ class Run:
         try:
             with settings.replaced(self._limits):
                 self._set_up()
-                if len(self.brokers) > 1 or self._checks:
+                if len(self.brokers) > 1 or self.mix is not None:
                     self._check_invariants()
                 self._safety_phase()
                 self._quiet_phase()
@@ -291,7 +288,7 @@ class Run:
 
     def _check_invariants(self, _: object = None) -> None:
         """Check the cluster now, and again and again until the end of the run."""
-        self._check_cluster([self._invariants.check, *(check.look for check in self._checks)])
+        self._check_cluster([check.look for check in self._checks])
         self.world.scheduler.after(CHECK_MS * MILLISECOND, self._check_invariants)
 
     def _check_cluster(self, checks: Iterable[Callable[[Running], None]]) -> None:

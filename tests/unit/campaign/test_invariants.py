@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from support.cluster_world import ClusterWorld
-from tautolog.campaign.step_invariants import only_owners_commit
+from tautolog.campaign.checks.owners import only_owners_commit
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest

@@ -1,12 +1,44 @@
-"""The checks of steps."""
+"""The checks of `swarm` that report a wrong step itself, so they need no fault to show its damage. Each subject has its own module."""
 
 from __future__ import annotations
 
+from typing import Final
+
 from tautolog.campaign.checks import Check
+from tautolog.campaign.checks.cleanup import Compaction, Recovery, Retention
+from tautolog.campaign.checks.confirmations import CoordinatorAnswers, ProducedRecords
+from tautolog.campaign.checks.controller import Decisions
+from tautolog.campaign.checks.groups import GroupRecords, Members
+from tautolog.campaign.checks.observer import Observer
+from tautolog.campaign.checks.producers import Sequences
+from tautolog.campaign.checks.progress import Progress
+from tautolog.campaign.checks.quorum import ControllerAnswers, Elections, MetadataLog
+from tautolog.campaign.checks.reads import Fetches, Lookups
+from tautolog.campaign.checks.replication import Replication
+from tautolog.campaign.checks.transactions import Transactions
 from tautolog.campaign.swarm.features import Mix
-from tautolog.sim.world import World
+
+RULES: Final = (
+    Decisions,  # it notes the unclean elections
+    Replication,  # the others use the committed records that it collects
+    Retention,
+    Compaction,
+    Recovery,
+    Fetches,
+    Lookups,
+    ProducedRecords,
+    CoordinatorAnswers,
+    Sequences,
+    Transactions,
+    Members,
+    GroupRecords,
+    Elections,
+    MetadataLog,
+    ControllerAnswers,
+    Progress,
+)
 
 
-def checks(world: World, mix: Mix) -> list[Check]:  # noqa: ARG001  # no check needs them yet
-    """The checks of one run."""
-    return []
+def checks(mix: Mix) -> list[Check]:
+    """The checks of one run. All of them stay on when a protection is off."""
+    return [Observer(mix.fsync, RULES)]

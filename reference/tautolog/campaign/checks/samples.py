@@ -1,4 +1,4 @@
-"""Invariants of a cluster, checked while it runs in the simulator. Each function checks one of them.
+"""Invariants that one look at a cluster can check, without observing its steps. Each function checks one of them.
 
 * In each epoch, a partition has one leader, and the quorum elects one leader.
 * Committed records are the same on all replicas, and committed metadata is the same on all controllers.
@@ -6,8 +6,7 @@
 * No in-sync replica is on a fenced broker, unless it is the only one.
 * The coordinator of a group has the offsets that are in the log. Together with the other invariants, this means that
   no committed offset is lost.
-* In a consumer group of KIP-848, a partition has one owner. The next one gets it only when it was released.
-* In a streams group, the same is true for an active task. No two threads of a process have the same task.
+* In a group, a partition has one owner (`owners`).
 
 `Invariants.check` raises `BrokenInvariant`. It reads the brokers' memory and disks, and changes nothing. It reads each record once
 at each broker, and again after a change of the leader.
@@ -19,12 +18,10 @@ from collections.abc import Iterable
 
 import attrs
 
+from tautolog.campaign.checks.owners import partitions_have_one_owner
 from tautolog.core.broker import Broker
-from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.loading import read_key
 from tautolog.core.groups.records import OffsetKey, read_offset
-from tautolog.core.groups.streams.group import StreamsGroup
-from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, by_subtopology
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.partition.partition import Partition
 from tautolog.core.replay import Replay
@@ -66,25 +63,6 @@ class Checked:
     groups: dict[int, Offsets] = attrs.field(factory=dict)
 
 
-def partition_name(broker: Broker, partition: TopicIdPartition) -> str:
-    """The name of a partition in a message."""
-    topic = broker.image.by_id.get(partition[0])
-    return f"{partition[0].hex() if topic is None else topic.name}-{partition[1]}"
-
-
-def _exclusive(broker: Broker, group: ConsumerGroup | StreamsGroup, member_id: str) -> list[str]:
-    """The names of the partitions or tasks of a member that no other member may have."""
-    current = group.assignments[member_id]
-    partitions = [*current.assigned, *current.revoking]
-    if isinstance(group, ConsumerGroup):
-        return [partition_name(broker, partition) for partition in partitions]
-    active, standby = (
-        [f"task {name}_{index}" for name, indexes in by_subtopology(partitions, role) for index in indexes]
-        for role in (ACTIVE, STANDBY)
-    )
-    return active + [f"{name} in {group.members[member_id].process.process_id}" for name in active + standby]
-
-
 class Invariants:
     """Remembers the committed records and all leaders of a run."""
 
@@ -109,21 +87,7 @@ class Invariants:
         self._replicas_have_committed_records(running)
         for node_id, broker in running.items():
             self._groups_have_their_offsets(self._checked[node_id])
-            self._partitions_have_one_owner(broker)
-
-    @staticmethod
-    def _partitions_have_one_owner(broker: Broker) -> None:
-        """`released_before_given` in the model."""
-        for group in broker.groups.groups.values():
-            if not isinstance(group, (ConsumerGroup, StreamsGroup)):
-                continue
-            owners: dict[str, str] = {}
-            for member_id in group.assignments:
-                for name in _exclusive(broker, group, member_id):
-                    other = owners.setdefault(name, member_id)
-                    if other != member_id:
-                        text = f"group {group.group_id}: {name} has two owners, {other} and {member_id}"
-                        raise BrokenInvariant(broker.node_id, text, Guarantee.ONE_OWNER)
+            partitions_have_one_owner(broker)
 
     def _check_partitions(self, checked: Checked) -> None:
         """Check the leaders and the committed records of the partitions that have changed since the last check."""

@@ -1,29 +1,23 @@
-"""Invariants that are checked in the step that can break them. The broker does not know these checks.
+"""The checks of all profiles but `swarm`: the invariants of `samples`, and a few that are checked in the step that can break them.
 
-A broker that confirms something too early loses data only if a fault strikes in the next milliseconds. A campaign needs thousands of seeds
-to meet that moment. These checks report the wrong step itself, so they need no fault:
-
-* A group accepts a commit only from the member that has the partition (KIP-848) or its task (KIP-1071), or from a member of the
-  current generation.
+* A group accepts a commit only from a current member (`owners`).
 * A coordinator confirms a commit of offsets only when its records are below the high watermark.
 * The active controller commits metadata only when a majority of the voters has synced it.
 
-A failed check raises `BrokenInvariant` in the step, which stops the broker.
+The stored plans of known bugs use these profiles. They show the damage of a bug and not only its first wrong step, so most checks of steps
+are off while a protection is off.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Any
 
-from tautolog.campaign.invariants import partition_name
+from tautolog.campaign.checks import Check, Running
+from tautolog.campaign.checks.owners import only_current_members_commit, only_owners_commit
+from tautolog.campaign.checks.samples import Invariants
 from tautolog.core.broker import Broker
 from tautolog.core.errors import ErrorCode
-from tautolog.core.groups.classic.group import ClassicGroup
-from tautolog.core.groups.consumer.group import ConsumerGroup
-from tautolog.core.groups.streams.group import StreamsGroup
-from tautolog.core.groups.streams.tasks import task
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.offset_commit import OffsetCommitResponse
 from tautolog.core.node import METADATA_FOLDER, Durable, Token
@@ -35,63 +29,25 @@ from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.steps import BrokenInvariant
 
 
-def with_checked_steps(make_broker: Callable[..., Broker]) -> Callable[..., Broker]:
-    """Return a function that creates the brokers of one cluster, and checks their steps."""
-    disks: dict[int, SimDisk] = {}
+class BasicChecks(Check):
+    """The checks of one cluster."""
 
-    def make(disk: SimDisk, *arguments: Any, **options: Any) -> Broker:
-        broker = make_broker(disk, *arguments, **options)
-        disks[broker.node_id] = disk
+    def __init__(self) -> None:
+        self._disks: dict[int, SimDisk] = {}
+        self._invariants = Invariants()
+
+    def watch(self, broker: Broker, disk: SimDisk) -> None:
+        """See `Check.watch`."""
+        self._disks[broker.node_id] = disk
         only_owners_commit(broker)
-        if not broker.without:  # the run of a known bug continues until it shows the damage
+        if not broker.without:
             only_current_members_commit(broker)
             confirmed_offsets_are_replicated(broker)
-            committed_metadata_is_synced(broker, disks)
-        return broker
+            committed_metadata_is_synced(broker, self._disks)
 
-    return make
-
-
-def only_owners_commit(broker: Broker) -> None:
-    """Check each commit that this broker accepts from now on (`no_zombie_commits` in the model)."""
-    offsets = broker.groups.offsets
-    check_commit = offsets.check_commit
-
-    def checked(version: int, group_id: str, epoch: int, member_id: str, *others: Any) -> ErrorCode:
-        error = check_commit(version, group_id, epoch, member_id, *others)
-        group = broker.groups.groups.get(group_id)
-        if error or not isinstance(group, (ConsumerGroup, StreamsGroup)) or member_id not in group.assignments:
-            return error
-        current = group.assignments[member_id]
-        for partition in others[-1]:
-            owned = partition
-            if isinstance(group, StreamsGroup):
-                owned = task(group.configured.readers.get(partition[0], ""), partition[1])
-            if owned not in current.assigned and owned not in current.revoking:
-                name = partition_name(broker, partition)
-                text = f"group {group_id} accepts a commit of {member_id} for {name}, which this member does not have"
-                raise BrokenInvariant(broker.node_id, text, Guarantee.FENCED_MEMBER)
-        return error
-
-    vars(offsets).update(check_commit=checked)
-
-
-def only_current_members_commit(broker: Broker) -> None:
-    """The same for classic groups. Their coordinator knows the generation, but not the owners of the partitions."""
-    offsets = broker.groups.offsets
-    check_commit = offsets.check_commit
-
-    def checked(version: int, group_id: str, generation: int, member_id: str, *others: Any) -> ErrorCode:
-        error = check_commit(version, group_id, generation, member_id, *others)
-        group = broker.groups.groups.get(group_id)
-        if error or generation < 0 or not isinstance(group, ClassicGroup):
-            return error
-        if generation != group.generation or member_id not in group.members:
-            text = f"group {group_id} accepts a commit of {member_id}, which is not in generation {group.generation}"
-            raise BrokenInvariant(broker.node_id, text, Guarantee.FENCED_MEMBER)
-        return error
-
-    vars(offsets).update(check_commit=checked)
+    def look(self, running: Running) -> None:
+        """See `Check.look`."""
+        self._invariants.check(running)
 
 
 def confirmed_offsets_are_replicated(broker: Broker) -> None:

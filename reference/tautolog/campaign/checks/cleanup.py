@@ -1,0 +1,279 @@
+"""A log loses only the records that its configs or a request allow it to lose.
+
+* Retention removes only committed records that are too old or beyond the size limit. DeleteRecords removes only what it names.
+* The cleaner removes a record only if it was aborted, or if a later committed record has its key. It changes none.
+* A tombstone and a marker stay for `delete.retention.ms`, and as long as the records that they cancel.
+* A recovery point is durable, and a recovery finds all records that were confirmed as durable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from tautolog.campaign.checks.logs import Entry
+from tautolog.campaign.checks.observer import Asked, Node, Observer, Replica, Rule, around
+from tautolog.core.log import compaction
+from tautolog.core.log.config import LogConfig
+from tautolog.core.log.segment import Segment
+from tautolog.core.messages.delete_records import DeleteRecordsRequest, DeleteRecordsResponse
+from tautolog.core.ports import Instant
+from tautolog.core.records.record import Record
+from tautolog.core.slices import Work
+from tautolog.sim.guarantees import Guarantee
+
+
+class Retention(Rule):
+    """Checks each new start of a log."""
+
+    requests = (DeleteRecordsRequest,)
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._requests: dict[Asked, Node] = {}
+
+    def removing(self, replica: Replica) -> None:
+        """Each batch below the new start was named by a request or by a leader, or has expired."""
+        committed, start = replica.committed, replica.log.start_offset
+        if start <= replica.start:
+            return
+        allowed = max(replica.start, self._requested(replica) if replica.leads else committed.start)
+        size = sum(len(entry.data) for entry in replica.entries)
+        for entry in replica.between(replica.start, start) if start > allowed else ():
+            size -= len(entry.data)
+            age_ms = replica.node.broker.now.wall_ms - entry.batch.max_timestamp
+            if entry.end > allowed and not any(_expired(config, age_ms, size) for config in replica.configs[-2:]):
+                text = f"offset {entry.base} is deleted at the age of {age_ms} ms, with {size} bytes after it"
+                replica.fail(f"{text}, but no config and no request allows it", Guarantee.RETENTION)
+        if start > allowed and not replica.between(replica.start, start) and replica.at(start - 1) is not None:
+            replica.fail(f"the log starts at {start}, but only {allowed} was requested", Guarantee.RETENTION)
+        if replica.leads:
+            committed.start = max(committed.start, start)
+
+    def leading(self, replica: Replica) -> None:
+        """The followers take the start that this replica had reached as a follower."""
+        replica.committed.start = max(replica.committed.start, replica.start)
+
+    def _requested(self, replica: Replica) -> int:
+        offsets = [
+            replica.log.high_watermark if part.offset == -1 else part.offset
+            for asked, node in self._requests.items()
+            if node is replica.node
+            for topic in asked.body.topics
+            for part in topic.partitions
+            if (topic.name, part.partition_index) == (replica.committed.topic, replica.committed.partition)
+        ]
+        return max(offsets, default=0) if any(config.deletes for config in replica.configs[-2:]) else 0
+
+    def received(self, node: Node, asked: Asked) -> None:
+        """The request allows its deletions until it is answered."""
+        self._requests[asked] = node
+
+    def answered(self, node: Node, asked: Asked, answer: DeleteRecordsResponse) -> None:
+        """The leader and its in-sync followers no longer have the records."""
+        for replica in node.replicas.values():
+            replica.update()
+        del self._requests[asked]
+        wanted = {
+            (topic.name, part.partition_index): part.offset for topic in asked.body.topics for part in topic.partitions
+        }
+        for topic in answer.topics:
+            for part in topic.partitions:
+                key = topic.name, part.partition_index
+                leader = node.replicas.get(key)
+                if leader is None or part.error_code or len(wanted) > 1:  # with several, the ISR may have changed since
+                    continue
+                for node_id in leader.partition.isr:
+                    replica = self.observer.nodes[node_id].replicas.get(key)
+                    same = replica is not None and replica.committed is leader.committed
+                    if same and replica and replica.leader_epoch == leader.leader_epoch and replica.start < wanted[key]:
+                        text = f"the deletion below {wanted[key]} is confirmed, but replica {node_id} starts at {replica.start}"
+                        leader.fail(text, Guarantee.CONFIRMED_IS_COMMITTED)
+
+
+def _expired(config: LogConfig, age_ms: int, size_after: int) -> bool:
+    return config.deletes and (0 <= config.retention_ms < age_ms or 0 <= config.retention_bytes <= size_after)
+
+
+class Compaction(Rule):
+    """Compares each file that the cleaner has written with the segments that it replaces."""
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._began_ms: dict[Replica, int] = {}
+        """The time of day at which the current round of each log has begun, or an earlier one."""
+
+    def opened(self, replica: Replica) -> None:
+        """Observe the cleaner of this log."""
+        around(replica.log, "cleaning", partial(self._cleaning, replica))
+        around(replica.log, "_replace", partial(self._replace, replica))
+
+    def _cleaning(self, replica: Replica, cleaning: Callable[[Instant], Work], now: Instant) -> Work:
+        self._began_ms[replica] = min(now.wall_ms, self._began_ms.get(replica, now.wall_ms))
+        yield from cleaning(now)
+        if not replica.log.cleaner_waits:
+            del self._began_ms[replica]
+
+    def _replace(self, replica: Replica, replace: Callable[..., None], old: list[Segment], new: Segment) -> None:
+        segments = replica.log.segments
+        end = segments[segments.index(old[-1]) + 1].base_offset
+        replica.update()
+        replace(old, new)
+        if self.observer.damaged:
+            return
+        written = replica.read(new)
+        paths = new.path(compaction.CLEANED), new.log_path
+        content = b"".join(entry.data for entry in written)
+        if not any(replica.disk.durable_read(path, 0, new.size) == content for path in paths):
+            replica.fail(f"{new.log_path} replaces segments before it is durable", Guarantee.DURABLE)
+        if not any(config.compacts for config in replica.configs):
+            replica.fail("the cleaner changes a log whose cleanup.policy has no compact", Guarantee.COMPACTION)
+        first, last = replica.index(max(new.base_offset, replica.start)), replica.index(end)
+        after = [entry for entry in written if entry.end > replica.start]
+        _Rewrite(replica, replica.entries[first:last], after, self._began_ms[replica]).check()
+        replica.committed.compacted = True
+        replica.replace([*replica.entries[:first], *after, *replica.entries[max(first, last) :]])
+
+
+class _Rewrite:
+    """One rewritten part of a log. The copy of the log still has the batches `before`."""
+
+    def __init__(self, replica: Replica, before: list[Entry], after: list[Entry], began_ms: int) -> None:
+        self._replica = replica
+        self._before = before
+        self._after = {entry.base: entry for entry in after}
+        self._began_ms = began_ms
+        self._now_ms = replica.node.observer.latest_wall_ms
+        self._newest: dict[bytes | None, int] = {}
+        """The offset of the newest committed record of each key."""
+        self._oldest: dict[bytes | None, int] = {}
+        """The offset of the oldest record of each key that stays."""
+        rewritten = {entry.base for entry in before}
+        for entry in replica.between(replica.start, replica.high_watermark):
+            if not entry.batch.is_control and self._is_committed(entry):
+                self._newest.update((record.key, record.offset) for record in entry.records)
+                stays = self._after.get(entry.base) if entry.base in rewritten else entry
+                for record in self._records(stays):
+                    self._oldest.setdefault(record.key, record.offset)
+
+    def _records(self, entry: Entry | None) -> list[Record]:
+        return [] if entry is None else [record for record in entry.records if record.offset >= self._replica.start]
+
+    def _is_committed(self, entry: Entry) -> bool:
+        transaction = self._replica.transaction_at.get(entry.base)
+        return transaction is None or not (transaction.is_open(self._replica.high_watermark) or transaction.aborted)
+
+    def _fail(self, text: str) -> None:
+        self._replica.fail(f"the cleaner {text}", Guarantee.COMPACTION)
+
+    def check(self) -> None:
+        """Raise `BrokenInvariant` unless the batches after the rewrite are a correct rest of those before."""
+        for base in sorted(self._after.keys() - {entry.base for entry in self._before}):
+            self._fail(f"writes a batch at offset {base}, where there was none")
+        for entry in self._before:
+            new = self._after.get(entry.base)
+            if new is not None and new.data != entry.data:
+                self._check_header(entry, new)
+            if entry.batch.is_control:
+                if new is None:
+                    self._check_marker(entry)
+            elif new is None or new.data != entry.data:
+                self._check_records(entry, new)
+        self._check_completeness()
+
+    def _check_header(self, old: Entry, new: Entry) -> None:
+        def identity(entry: Entry) -> tuple[Any, ...]:
+            batch = entry.batch
+            producer = batch.producer_id, batch.producer_epoch, batch.base_sequence
+            return entry.end, entry.epoch, producer, batch.is_transactional, batch.is_control
+
+        if identity(old) != identity(new) or (old.batch.is_control and old.commits != new.commits):
+            self._fail(f"changes the header of the batch at offset {old.base}")
+        horizon = new.batch.delete_horizon_ms
+        keep_ms = min(config.delete_retention_ms for config in self._replica.configs)
+        if horizon is not None and horizon != old.batch.delete_horizon_ms and horizon < self._began_ms + keep_ms:
+            self._fail(f"keeps the batch at offset {old.base} for {horizon - self._began_ms} ms, and not for {keep_ms}")
+
+    def _is_overdue(self, entry: Entry) -> bool:
+        horizon = entry.batch.delete_horizon_ms
+        return horizon is not None and horizon <= self._now_ms
+
+    def _check_marker(self, marker: Entry) -> None:
+        replica = self._replica
+        if not self._is_overdue(marker):
+            self._fail(f"removes the marker at offset {marker.base} before delete.retention.ms has passed")
+        transaction = replica.transaction_at.get(marker.base)
+        for entry in () if transaction is None else replica.between(transaction.first.base, marker.base):
+            stays = self._after.get(entry.base) if entry.base >= self._before[0].base else entry
+            if replica.transaction_at.get(entry.base) is transaction and self._records(stays):
+                self._fail(f"removes the marker at offset {marker.base}, but keeps its records at {entry.base}")
+
+    def _check_records(self, old: Entry, new: Entry | None) -> None:
+        replica = self._replica
+        kept = {record.offset: record for record in self._records(new)}
+        transaction = replica.transaction_at.get(old.base)
+        lag_ms = min(config.min_compaction_lag_ms for config in replica.configs)
+        for record in self._records(old):
+            offset, removes = record.offset, f"removes offset {record.offset}"
+            if offset in kept:
+                if kept.pop(offset) != record:
+                    self._fail(f"changes the record at offset {offset}")
+            elif offset >= replica.high_watermark or (transaction and transaction.is_open(replica.high_watermark)):
+                self._fail(f"{removes}, which is not committed yet")
+            elif lag_ms and self._now_ms - record.timestamp < lag_ms:
+                self._fail(f"{removes}, which is younger than min.compaction.lag.ms")
+            elif record.key is None or (transaction and transaction.aborted) or self._newest[record.key] > offset:
+                continue
+            elif record.value is not None:
+                self._fail(f"{removes}, which has the newest committed value of the key {record.key[:60]!r}")
+            elif not self._is_overdue(old):
+                self._fail(f"{removes}, a tombstone, before delete.retention.ms has passed")
+            elif record.key in self._oldest:
+                self._fail(f"{removes}, a tombstone, but keeps the old value at offset {self._oldest[record.key]}")
+        for offset in kept:
+            self._fail(f"writes a record at offset {offset}, where there was none")
+
+    def _check_completeness(self) -> None:
+        """A rewritten file has no aborted record, and each key once."""
+        if len(self._newest) >= compaction.MAX_KEYS:
+            return  # a round may end in the middle of the file
+        offsets: dict[bytes | None, int] = {}
+        for entry in self._after.values():
+            if not entry.batch.is_control and self._is_committed(entry):
+                for record in self._records(entry):
+                    if offsets.setdefault(record.key, record.offset) != record.offset:
+                        self._replica.fail(
+                            f"the cleaner keeps offset {offsets[record.key]}, although {record.offset} has the same key",
+                            Guarantee.PROGRESS,
+                        )
+
+
+class Recovery(Rule):
+    """Compares what a checkpoint and a recovery claim with the disk."""
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._last: dict[tuple[int, int, str], Replica] = {}
+        """The last copy of each folder on each disk."""
+
+    def checkpointed(self, replica: Replica) -> None:
+        """A recovery does not read the data below the recovery point, so it must be durable."""
+        point = replica.log.recovery_point
+        if point > replica.recovery_point and not replica.is_durable(point):
+            text = f"the recovery point is {point}, but only the records below {replica.durable_end} are durable"
+            replica.fail(text, Guarantee.DURABLE)
+
+    def opened(self, replica: Replica) -> None:
+        """The log has all durable batches of the last process."""
+        key = replica.node.node_id, replica.node.disk_number, replica.log.folder
+        last, self._last[key] = self._last.get(key), replica
+        if last is None or last.closed:
+            return
+        for entry in last.between(last.start, last.durable_end):
+            own = replica.at(entry.end - 1)
+            # A power cut can undo a round of the cleaner, so the batch may have more records again.
+            same = own is not None and (own.data == entry.data or (replica.committed.compacted and replica.has(entry)))
+            if not same or replica.start > max(entry.base, last.start):
+                text = f"the batch at offset {entry.base} was durable, but the recovered log has the offsets"
+                replica.fail(f"{text} {replica.start} to {replica.end} without it", Guarantee.DURABLE)

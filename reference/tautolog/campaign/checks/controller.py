@@ -1,0 +1,239 @@
+"""The decisions of the controller are legal (the model `replication-elr`), and it gives out no id twice.
+
+* A new leader is an in-sync or eligible replica on a live broker, unless an unclean election is allowed.
+* A replica joins the ISR only by a proposal of the current leader, with the current epochs of the partition and of its broker.
+* A broker that is fenced or has restarted leaves each ISR. After an unclean shutdown, it is not eligible either.
+* Leader epochs, partition epochs, broker epochs and producer ids grow, and a topic id is used once.
+* A broker is fenced for its silence only after `broker.session.timeout.ms`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from copy import copy
+from functools import partial
+from typing import Any
+
+from tautolog.campaign.checks.observer import Node, Observer, Rule, around
+from tautolog.core.configs.definitions import Resource
+from tautolog.core.controller.partitions import UNCLEAN
+from tautolog.core.messages.alter_partition import AlterPartitionRequest
+from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest
+from tautolog.core.messages.broker_registration import BrokerRegistrationRequest
+from tautolog.core.metadata.image import Image, Partition, Topic
+from tautolog.core.metadata.records import (
+    NO_LEADER,
+    BrokerRegistrationChangeRecord,
+    MetadataRecord,
+    PartitionChangeRecord,
+    ProducerIdsRecord,
+    RegisterBrokerRecord,
+    TopicRecord,
+)
+from tautolog.sim.guarantees import Guarantee
+
+
+class Decisions(Rule):
+    """Compares the controller's image before and after each write."""
+
+    reads_logs = False
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._topic_ids: set[bytes] = set()
+        self._processes: dict[tuple[int, int], Node] = {}
+        """The process that has each broker epoch."""
+        self._heard_ms: dict[tuple[Node, int], int] = {}
+        self._proposal: AlterPartitionRequest | None = None
+        self._lost: int | None = None
+        """The broker whose records the current request declares as lost."""
+        self._unclean = False
+
+    def watch(self, node: Node) -> None:
+        """Observe the methods of the controller, because its own broker calls them without a request."""
+        broker = node.broker
+
+        def lead(lead: Callable[[], None]) -> None:
+            self.observer.leads(node)
+            self._heard_ms.update(((node, node_id), node.now_ms) for node_id in broker.image.brokers)
+            lead()
+
+        around(broker.controller, "lead", lead)
+        around(broker.controller, "write", partial(self._write, node))
+        around(broker.partitions, "alter", self._alter)
+        around(broker.partitions, "elect", self._elect)
+        around(broker.brokers, "register", partial(self._register, node))
+        around(broker.brokers, "unregister", self._unregister)
+        around(broker.brokers, "heartbeat", partial(self._heartbeat, node))
+        around(broker.brokers, "fence", partial(self._fence, node))
+
+    def look(self, node: Node) -> None:
+        """No two processes have the same broker epoch."""
+        epoch = node.broker.lifecycle.epoch
+        if epoch >= 0 and self._processes.setdefault((node.node_id, epoch), node) is not node:
+            node.fail(f"broker {node.node_id} has epoch {epoch} again after a restart", Guarantee.UNIQUE_IDS)
+
+    # requests
+
+    def _alter(self, alter: Callable[..., Any], body: AlterPartitionRequest) -> Any:
+        self._proposal = body
+        answer = alter(body)
+        self._proposal = None
+        return answer
+
+    def _elect(self, elect: Callable[..., Any], partitions: Iterable[Any], kind: int) -> Any:
+        self._unclean = kind == UNCLEAN
+        answer = elect(partitions, kind)
+        self._unclean = False
+        return answer
+
+    def _register(self, node: Node, register: Callable[..., Any], body: BrokerRegistrationRequest) -> Any:
+        known = node.broker.controller.image.brokers.get(body.broker_id)
+        self._lost = None if known is None or known.epoch == body.previous_broker_epoch else body.broker_id
+        answer = register(body)
+        self._lost = None
+        return answer
+
+    def _unregister(self, unregister: Callable[[int], Any], node_id: int) -> Any:
+        self._lost = node_id
+        answer = unregister(node_id)
+        self._lost = None
+        return answer
+
+    def _heartbeat(self, node: Node, heartbeat: Callable[..., Any], body: BrokerHeartbeatRequest, *rest: Any) -> Any:
+        known = copy(node.broker.controller.image.brokers.get(body.broker_id))
+        answer = heartbeat(body, *rest)
+        if answer.error_code:
+            return answer
+        if known is None or known.epoch != body.broker_epoch:
+            text = f"a heartbeat of broker {body.broker_id} is accepted with the old epoch {body.broker_epoch}"
+            node.fail(text, Guarantee.FENCED_BROKER)
+        if known.fenced and not answer.is_fenced and (body.want_fence or body.current_metadata_offset < known.epoch):
+            node.fail(f"broker {body.broker_id} is unfenced before it is ready", Guarantee.FENCED_BROKER)
+        self._heard_ms[node, body.broker_id] = node.now_ms
+        return answer
+
+    def _fence(self, node: Node, fence: Callable[..., None], node_id: int, *rest: Any) -> None:
+        controller = node.broker.controller
+        known = controller.image.brokers.get(node_id)
+        was_fenced = known is None or known.fenced
+        fence(node_id, *rest)
+        silent_ms = node.now_ms - self._heard_ms.get((node, node_id), 0)
+        by_timer = node.step == "wake" and known is not None and known.fenced and not was_fenced
+        if by_timer and 0 < silent_ms < controller.config.get_int("broker.session.timeout.ms"):
+            node.fail(f"broker {node_id} is fenced {silent_ms} ms after its last heartbeat", Guarantee.NO_EARLY_EXPIRY)
+
+    # records
+
+    def _write(self, node: Node, write: Callable[..., Any], records: Sequence[MetadataRecord], *values: Any) -> Any:
+        image = node.broker.controller.image
+        changed = {
+            (image.by_id[record.topic_id], record.partition_id): None
+            for record in records
+            if isinstance(record, PartitionChangeRecord)
+        }
+        before = [(topic, index, copy(topic.partitions[index])) for topic, index in changed]
+        for record in records:
+            self._is_new(node, image, record)
+        refusal = write(records, *values)
+        if refusal is not None:
+            return refusal
+        for topic, index, old in before:
+            self._check_change(node, topic, index, old)
+        for record in records:
+            if isinstance(record, TopicRecord):
+                self._topic_ids.add(record.topic_id)
+            elif isinstance(record, RegisterBrokerRecord) or (
+                isinstance(record, BrokerRegistrationChangeRecord) and record.fenced > 0
+            ):
+                self._has_left(node, image, record.broker_id)
+        return None
+
+    def _is_new(self, node: Node, image: Image, record: MetadataRecord) -> None:
+        if isinstance(record, TopicRecord) and record.topic_id in self._topic_ids:
+            node.fail(f"topic {record.name} gets the id of an earlier topic", Guarantee.UNIQUE_IDS)
+        if isinstance(record, ProducerIdsRecord) and record.next_producer_id <= image.next_producer_id:
+            node.fail(f"the producer ids from {record.next_producer_id} on are given out again", Guarantee.UNIQUE_IDS)
+        if isinstance(record, RegisterBrokerRecord):
+            known = image.brokers.get(record.broker_id)
+            if known is not None and record.broker_epoch <= known.epoch:
+                text = f"broker {record.broker_id} gets epoch {record.broker_epoch}, after {known.epoch}"
+                node.fail(text, Guarantee.UNIQUE_IDS)
+
+    def _has_left(self, node: Node, image: Image, node_id: int) -> None:
+        for topic in image.topics.values():
+            for index, state in enumerate(topic.partitions):
+                if node_id in state.isr or node_id == state.leader:
+                    text = f"{topic.name}-{index}: broker {node_id} is fenced or has restarted, and stays in sync"
+                    node.fail(text, Guarantee.FENCED_BROKER)
+                if node_id == self._lost and node_id in state.elr:
+                    text = f"{topic.name}-{index}: broker {node_id} may have lost records, and stays eligible"
+                    node.fail(text, Guarantee.RECORDS_SURVIVE)
+
+    def _check_change(self, node: Node, topic: Topic, index: int, old: Partition) -> None:
+        image, new = node.broker.controller.image, topic.partitions[index]
+
+        def fail(text: str, guarantee: Guarantee = Guarantee.RECORDS_SURVIVE) -> None:
+            node.fail(f"{topic.name}-{index}: {text}; before: {_described(old)}; after: {_described(new)}", guarantee)
+
+        members = [*new.isr, *new.elr]
+        if len(set(members)) < len(members) or not set(members) <= set(new.replicas):
+            fail("the in-sync and eligible replicas are not different replicas")
+        if new.leader != NO_LEADER and new.leader not in new.isr:
+            fail("the leader is not in sync")
+        # A late fetch of a removed replica must not count if the replica is added again.
+        elects = new.leader != old.leader or not set(old.replicas) <= set(new.replicas)
+        if new.leader_epoch < old.leader_epoch + elects or new.partition_epoch <= old.partition_epoch:
+            fail("an epoch does not grow", Guarantee.UNIQUE_IDS)
+        complete = [one for one in (*old.isr, *old.elr) if one != self._lost]
+        joined = [one for one in new.isr if one not in old.isr]
+        for node_id in joined if new.leader in {old.leader, NO_LEADER} else [*joined, new.leader]:
+            if node_id not in image.brokers or not image.brokers[node_id].active:
+                fail(f"broker {node_id} is fenced or stops, but leads or joins the ISR", Guarantee.FENCED_BROKER)
+        if self._proposal is not None:
+            if set(new.isr) != set(old.isr) and (problem := self._outdated(image, topic, index, old)):
+                fail(f"a proposal is accepted, although {problem}", Guarantee.FENCED_BROKER)
+        elif set(joined) - {new.leader} or not set(new.elr) <= set(complete):
+            fail("a replica becomes in sync or eligible without a proposal")
+        elif new.leader != NO_LEADER and new.leader not in complete:
+            last_resort = not set(complete) & set(new.replicas) and new.leader in old.last_known_elr
+            allowed = self._unclean or _setting(node, topic, "unclean.leader.election.enable") == "true"
+            if not last_resort and not allowed:
+                fail("the election is unclean, and no config or request allows it")
+            if any(one in new.replicas and one in image.brokers and image.brokers[one].active for one in complete):
+                fail("the election is unclean, although a live replica has all committed records")
+            self.observer.committed_of(topic.name, topic.topic_id, index).unclean.append(new.leader_epoch)
+            return
+        if set(new.isr) != set(old.isr):
+            enough = len(new.isr) >= min(int(_setting(node, topic, "min.insync.replicas")), len(new.replicas))
+            eligible = set() if enough else set(complete) & set(new.replicas) - set(new.isr)
+            if set(new.elr) != eligible:
+                fail(f"the eligible replicas should be {sorted(eligible)}")
+
+    def _outdated(self, image: Image, topic: Topic, index: int, old: Partition) -> str | None:
+        """Why the controller must refuse the current proposal for a partition, or None."""
+        body = self._proposal
+        assert body is not None
+        of_topic = (data for one in body.topics if one.topic_id == topic.topic_id for data in one.partitions)
+        data = next(data for data in of_topic if data.partition_index == index)
+        if (body.broker_id, data.leader_epoch, data.partition_epoch) != (
+            old.leader,
+            old.leader_epoch,
+            old.partition_epoch,
+        ):
+            return f"it is from broker {body.broker_id} in the epochs {data.leader_epoch} and {data.partition_epoch}"
+        for member in data.new_isr_with_epochs:
+            if member.broker_id not in old.isr and member.broker_epoch != image.brokers[member.broker_id].epoch:
+                return f"broker {member.broker_id} has restarted since it caught up"
+        return None
+
+
+def _setting(node: Node, topic: Topic, name: str) -> str:
+    layers = topic.configs, node.broker.controller.image.configs.get((Resource.BROKER, ""), {})
+    text = next((layer[name] for layer in layers if name in layer), None) or node.broker.config.text(name)
+    return str(text).strip().lower()
+
+
+def _described(state: Partition) -> str:
+    epochs = f"epochs {state.leader_epoch} and {state.partition_epoch}"
+    return f"leader {state.leader}, {epochs}, replicas {state.replicas}, ISR {state.isr}, eligible {state.elr}"

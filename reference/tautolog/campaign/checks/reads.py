@@ -1,0 +1,257 @@
+"""Each answer to a consumer is the one that the log gives.
+
+* A fetch gets the next batches without a gap, and none above the high watermark or, with `read_committed`, the last stable offset.
+* It gets the aborted transactions that let it skip exactly the aborted batches.
+* A fetch that could get a record gets one, and does not go on waiting.
+* ListOffsets and OffsetForLeaderEpoch find the right offset. The end of a partition does not go back with a new leader (KIP-207).
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, TypeAlias
+
+from tautolog.campaign.checks.logs import Entry
+from tautolog.campaign.checks.observer import Asked, Node, Observer, Replica, Rule
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchResponse, PartitionData
+from tautolog.core.messages.list_offsets import (
+    ListOffsetsPartition,
+    ListOffsetsPartitionResponse,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+)
+from tautolog.core.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse
+from tautolog.core.node import CONTROLLERS
+from tautolog.sim.guarantees import Guarantee
+
+_READ_COMMITTED: Final = 1
+_IDS_SINCE: Final = 13
+_LATEST, _EARLIEST, _MAX_TIMESTAMP = -1, -2, -3
+
+_Positions: TypeAlias = dict[tuple[str | bytes, int], FetchPartition]
+"""The partitions of a fetch, by the name or the id of their topic."""
+
+
+class Fetches(Rule):
+    """Checks the fetches of consumers. It keeps their sessions itself, because a request names only what has changed."""
+
+    requests = (FetchRequest,)
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._sessions: dict[tuple[Node, int], tuple[int, _Positions]] = {}
+        """The epoch of the next request of each session, and its positions."""
+
+    def received(self, node: Node, asked: Asked) -> None:
+        """Find the positions from which this request reads."""
+        body: FetchRequest = asked.body
+        if asked.peer.listener == CONTROLLERS:
+            return
+        by_id = asked.version >= _IDS_SINCE
+        positions: _Positions = {}
+        if body.session_epoch > 0:
+            epoch, known = self._sessions.get((node, body.session_id), (0, {}))
+            if epoch != body.session_epoch:
+                return
+            positions = known.copy()
+            self._sessions[node, body.session_id] = epoch + 1, positions
+        for topic in body.topics:
+            positions |= {(topic.topic_id if by_id else topic.topic, part.partition): part for part in topic.partitions}
+        for gone in body.forgotten_topics_data if body.session_epoch > 0 else ():
+            for index in gone.partitions:
+                positions.pop((gone.topic_id if by_id else gone.topic, index), None)
+        asked.notes[self] = positions, {replica: replica.end for replica in node.replicas.values()}
+
+    def answered(self, node: Node, asked: Asked, answer: FetchResponse) -> None:
+        """Compare each partition of the answer with the log."""
+        if self not in asked.notes:
+            return
+        if answer.error_code:
+            self._sessions.pop((node, asked.body.session_id), None)
+            return
+        positions, _ = asked.notes[self]
+        if asked.body.session_epoch == 0 and answer.session_id:
+            self._sessions[node, answer.session_id] = 1, positions
+        by_id, committed = asked.version >= _IDS_SINCE, asked.body.isolation_level == _READ_COMMITTED
+        parts = {
+            (topic.topic_id if by_id else topic.topic, data.partition_index): data
+            for topic in answer.responses
+            for data in topic.partitions
+        }
+        empty = not any(data.records for data in parts.values())
+        for key, wanted in positions.items():
+            replica, data = _replica(node, key), parts.get(key)
+            if replica is None:
+                continue
+            if data is not None and data.error_code:
+                _check_refusal(replica, wanted, data)
+            elif data is None or (data.diverging_epoch.end_offset < 0 and data.preferred_read_replica < 0):
+                if data is not None:
+                    _check_offsets(replica, wanted, data)
+                    _check_records(replica, wanted.fetch_offset, data, committed=committed)
+                if empty and _readable(replica, wanted.fetch_offset, committed=committed):
+                    text = f"a fetch at offset {wanted.fetch_offset} gets nothing, although there are records"
+                    replica.fail(text, Guarantee.READS)
+
+    def look(self, node: Node) -> None:
+        """A fetch that waits for any record has not missed one that its leader has appended."""
+        for asked in node.asked.values():
+            if self in asked.notes and asked.body.min_bytes <= 1:
+                positions, ends = asked.notes[self]
+                for key, wanted in positions.items():
+                    replica = _replica(node, key)
+                    if replica not in ends or replica is None or not replica.leads or replica.start > 0:
+                        continue  # a deletion can end the wait for a transaction, and wakes nobody
+                    offset = max(wanted.fetch_offset, ends[replica], replica.epoch_start)
+                    if _readable(replica, offset, committed=asked.body.isolation_level == _READ_COMMITTED):
+                        replica.fail(f"a fetch still waits, although it could read offset {offset}", Guarantee.PROGRESS)
+
+
+def _replica(node: Node, key: tuple[str | bytes, int]) -> Replica | None:
+    topic, index = key
+    return node.replica(topic, index) if isinstance(topic, str) else node.replica("", index, topic)
+
+
+def _stable_offsets(replica: Replica) -> tuple[int, int]:
+    """The lowest and the highest last stable offset that a replica may have.
+
+    They differ if an open transaction has begun below the start of the log, because only some replicas have seen its begin.
+    """
+    offset, committed = replica.high_watermark, replica.committed
+    lowest = 0 if committed.unclean else committed.stable_offset(offset)
+    return max(lowest, replica.start), max(replica.stable_offset(offset), replica.start)
+
+
+def _readable(replica: Replica, offset: int, *, committed: bool) -> bool:
+    end = _stable_offsets(replica)[0] if committed else replica.high_watermark
+    return offset >= replica.start and replica.index(offset) < replica.index(end)
+
+
+def _check_refusal(replica: Replica, wanted: FetchPartition, data: PartitionData) -> None:
+    inside = replica.start <= wanted.fetch_offset <= replica.end and wanted.last_fetched_epoch < 0
+    if inside and data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+        text = f"offset {wanted.fetch_offset} is refused, but the log has {replica.start} to {replica.end}"
+        replica.fail(text, Guarantee.READS)
+
+
+def _check_offsets(replica: Replica, wanted: FetchPartition, data: PartitionData) -> None:
+    if wanted.current_leader_epoch not in {-1, replica.leader_epoch}:
+        text = f"a fetch of epoch {wanted.current_leader_epoch} is served in epoch {replica.leader_epoch}"
+        replica.fail(text, Guarantee.FENCED_BROKER)
+    if not replica.start <= wanted.fetch_offset <= replica.end:
+        text = f"a fetch at offset {wanted.fetch_offset} is served, but the log has {replica.start} to {replica.end}"
+        replica.fail(text, Guarantee.READS)
+    lowest, highest = _stable_offsets(replica)
+    told = data.log_start_offset, data.high_watermark
+    if told != (replica.start, replica.high_watermark) or not lowest <= data.last_stable_offset <= highest:
+        text = f"a fetch gets the start, last stable offset and high watermark {told[0]}, {data.last_stable_offset}, {told[1]}"
+        replica.fail(f"{text}, but they are {replica.start}, {highest}, {replica.high_watermark}", Guarantee.READS)
+
+
+def _check_records(replica: Replica, offset: int, data: PartitionData, *, committed: bool) -> None:
+    records, position = bytes(data.records or b""), 0
+    sent: list[Entry] = []
+    for entry in replica.between(offset, data.last_stable_offset if committed else data.high_watermark):
+        if not records.startswith(entry.data, position):
+            break
+        sent.append(entry)
+        position += len(entry.data)
+    if position < len(records):
+        text = f"a fetch at offset {offset} gets bytes after {len(sent)} batches that are not the next committed batch"
+        replica.fail(text, Guarantee.READS)
+    if not committed:
+        return
+    # This is what a consumer does with the list of aborted transactions.
+    listed = sorted(((one.first_offset, one.producer_id) for one in data.aborted_transactions or ()), reverse=True)
+    skipped: set[int] = set()
+    for entry in sent:
+        while listed and listed[-1][0] < entry.end:
+            skipped.add(listed.pop()[1])
+        batch = entry.batch
+        if batch.is_control:
+            if not entry.commits:
+                skipped.discard(batch.producer_id)
+        elif batch.is_transactional and batch.record_count:
+            aborted = replica.transaction_at[entry.base].aborted
+            if aborted != (batch.producer_id in skipped):
+                told = "an aborted batch as committed" if aborted else "a committed batch as aborted"
+                replica.fail(f"a fetch at offset {offset} gets {told}, at {entry.base}", Guarantee.ATOMIC_TRANSACTIONS)
+
+
+class Lookups(Rule):
+    """Checks ListOffsets and OffsetForLeaderEpoch."""
+
+    requests = (ListOffsetsRequest, OffsetForLeaderEpochRequest)
+
+    def answered(self, node: Node, asked: Asked, answer: Any) -> None:
+        """An answer of a later step is not checked, because the log may have changed since the search."""
+        if node.request is not asked:
+            return
+        if isinstance(answer, OffsetForLeaderEpochResponse):
+            self._check_epochs(node, asked.body, answer)
+        elif asked.body.replica_id == -1:
+            self._check_offsets(node, asked.body, answer)
+
+    @staticmethod
+    def _check_offsets(node: Node, body: ListOffsetsRequest, answer: ListOffsetsResponse) -> None:
+        wanted = {(topic.name, part.partition_index): part for topic in body.topics for part in topic.partitions}
+        for topic in answer.topics:
+            for part in topic.partitions:
+                replica = node.replica(topic.name, part.partition_index)
+                if replica is not None and not part.error_code:
+                    committed = body.isolation_level == _READ_COMMITTED
+                    _check_listed(replica, wanted[topic.name, part.partition_index], part, committed=committed)
+
+    @staticmethod
+    def _check_epochs(node: Node, body: OffsetForLeaderEpochRequest, answer: OffsetForLeaderEpochResponse) -> None:
+        wanted = {
+            (topic.topic, part.partition): part.leader_epoch for topic in body.topics for part in topic.partitions
+        }
+        for topic in answer.topics:
+            for part in topic.partitions:
+                replica = node.replica(topic.topic, part.partition)
+                if replica is None or part.error_code or part.end_offset < 0:
+                    continue
+                epoch = wanted[topic.topic, part.partition]
+                lowest = max((entry.end for entry in replica.entries if entry.epoch <= epoch), default=0)
+                highest = min((entry.base for entry in replica.entries if entry.epoch > epoch), default=replica.end)
+                if not lowest <= part.end_offset <= max(highest, replica.start):
+                    replica.fail(
+                        f"epoch {epoch} ends at offset {highest}, but the answer is {part.end_offset}", Guarantee.READS
+                    )
+
+
+def _check_listed(
+    replica: Replica, wanted: ListOffsetsPartition, answer: ListOffsetsPartitionResponse, *, committed: bool
+) -> None:
+    timestamp, known = wanted.timestamp, replica.committed
+    if not replica.leads or wanted.current_leader_epoch not in {-1, replica.leader_epoch}:
+        text = f"ListOffsets of epoch {wanted.current_leader_epoch} is served by a broker that does not lead in it"
+        replica.fail(text, Guarantee.FENCED_BROKER)
+    lowest, highest = _stable_offsets(replica) if committed else (replica.high_watermark, replica.high_watermark)
+    if timestamp == _LATEST:
+        if replica.leader_epoch == known.leader_epoch and replica.high_watermark < known.end:
+            text = (
+                f"ListOffsets uses the high watermark {replica.high_watermark}, but an earlier leader had {known.end}"
+            )
+            replica.fail(text, Guarantee.OFFSETS_GROW)
+        right = [min(max(answer.offset, lowest), highest)]
+    elif timestamp == _EARLIEST:
+        right = [replica.start]
+    elif timestamp >= 0 or timestamp == _MAX_TIMESTAMP:
+        records = [record for entry in replica.entries for record in entry.records if record.offset >= replica.start]
+        if any(
+            entry.batch.log_append_time and entry.batch.record_count != entry.end - entry.base
+            for entry in replica.entries
+        ):
+            return  # Kafka answers with the first offset of such a batch, which the cleaner may have removed
+        least = timestamp if timestamp >= 0 else max((record.timestamp for record in records), default=0)
+        first = next((record.offset for record in records if record.timestamp >= max(least, 0)), -1)
+        right = [first if first < end else -1 for end in (highest, lowest)]
+    else:
+        return
+    if answer.offset not in right:
+        replica.fail(
+            f"ListOffsets for the timestamp {timestamp} gets offset {answer.offset}, and not {right[0]}",
+            Guarantee.READS,
+        )
