@@ -267,7 +267,10 @@ class Swarm(Participants):
             "auto_commit_interval_ms": self._timeout_ms,
             "speaks": self._speaks(stream) if protocol == "classic" else {},
         }
-        habits = self._habits(stream, commits, generations=protocol == "classic")
+        # a group that has expired counts its generations from 1 again
+        habits = self._habits(
+            stream, commits, generations=protocol == "classic" and Feature.GROUP_EXPIRY not in self.mix
+        )
 
         def make(process: ClientProcess) -> Application:
             own = self.own_stream(process)
