@@ -10,6 +10,7 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.api_keys import API_VERSIONS, NAMES
 from tautolog.core.quorum.member import TOPIC
+from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import records
 from tautolog.drawing.watching import METADATA, Message
 from tautolog.wire.codec import decode_request, decode_response
@@ -54,7 +55,10 @@ def said(message: Message, topics: Mapping[bytes, str]) -> list[Said]:
         if error:
             text, weight = ErrorCode(error).name.lower().replace("_", " "), NOTABLE
         else:
-            text, weight = ("", ROUTINE) if describe is None else describe(partition)
+            try:
+                text, weight = ("", ROUTINE) if describe is None else describe(partition)
+            except RecordsError:  # a client has made a mistake, or a disk has flipped a bit
+                text, weight = "damaged records", NOTABLE
         found.append(Said(topic, text, weight))
     return found
 
@@ -85,7 +89,7 @@ def _values(data: Buffer) -> str:
 
 
 def _produced(part: Any) -> tuple[str, int]:
-    return f"write {_values(part.records)}", DATA
+    return f"write {_values(part.records or b'')}", DATA
 
 
 def _stored(part: Any) -> tuple[str, int]:

@@ -3,16 +3,19 @@
 import json
 import re
 
+import attrs
 import pytest
 
 from support.browser import in_browser
 from tautolog.campaign.plans import known_bug, run_plan
+from tautolog.drawing.messages import api_of, said
 from tautolog.drawing.page import render_page
 from tautolog.drawing.scene import build_scene
 from tautolog.drawing.watching import Watch
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan
 from tautolog.sim.scheduler import MILLISECOND
+from tautolog.wire.codec import decode_request
 
 
 @pytest.fixture(scope="module")
@@ -42,6 +45,14 @@ def test_same_plan_gives_the_same_small_page(run):
     assert page == render_page(*run, "a run")
     assert len(page) < 500_000
     assert "://" not in page
+
+
+def test_request_with_a_damaged_batch_is_drawn(run):
+    watch, _ = run
+    message = next(one for one in watch.messages if api_of(one) == "Produce")
+    batch = bytes(decode_request(message.frame)[4].topic_data[0].partition_data[0].records)
+    damaged = attrs.evolve(message, frame=message.frame.replace(batch, bytes(len(batch))))
+    assert said(damaged, watch.topics)[0].text == "damaged records"
 
 
 def test_text_tells_what_happened(run, scene):
