@@ -13,19 +13,23 @@ export PYTHONDONTWRITEBYTECODE :=
 NIGHTLY_TESTS := real properties models campaign core worker
 NIGHTLY := $(addprefix nightly-,$(NIGHTLY_TESTS) bugs lowest kafka)
 
-.PHONY: run test test-slow check nightly $(NIGHTLY) bench docs format update clean
+.PHONY: run test test-slow test-all check nightly $(NIGHTLY) bench docs format update clean
 
 run: $(READY)
 	@$(BIN)/tautolog demo
 
-# Three processes suit two cores, because tests with real brokers wait much of the time.
-PYTEST := $(BIN)/python -m pytest -n 3 --dist worksteal -rfER --rerun-show-tracebacks
+# Four processes suit two cores: at the end of a run, all have tests with real brokers, which wait much of the time.
+PYTEST := $(BIN)/python -m pytest -n 4 --dist worksteal -rfER --rerun-show-tracebacks
 
 test: $(READY)
 	@$(PYTEST) -m "not slow and not nightly"
 
 test-slow: $(READY)
 	@$(PYTEST) -m "slow and not nightly"
+
+# The tests of both targets. One run is faster than two, because it collects the tests and starts shared brokers once.
+test-all: $(READY)
+	@$(PYTEST) -m "not nightly"
 
 check: $(READY)
 	@$(BIN)/ruff check .
