@@ -144,13 +144,6 @@ def profile(row: Row, work: Callable[[], object]) -> None:
     pstats.Stats(profiler).sort_stats("tottime").print_stats(30)
 
 
-def cpu_seconds(work: Callable[[], object]) -> float:
-    """Return the CPU time of `work`. Other programs on the machine influence it less than the real time."""
-    began = time.process_time()
-    work()
-    return time.process_time() - began
-
-
 def calls_a_second(call: Callable[[], object], seconds: float) -> float:
     """Repeat a short call for `seconds` of CPU time."""
     count, began = 0, time.process_time()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ctypes
 import time
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -40,7 +41,9 @@ class Record(ctypes.Structure):
     )
 
 
+@cache
 def _load() -> Any:
+    """Raises `OSError` or `ImportError` if the library is not installed."""
     import confluent_kafka  # loads what the library itself needs
 
     package = Path(confluent_kafka.__file__).parent
@@ -67,22 +70,11 @@ def _load() -> Any:
     return library
 
 
-_library: Any = None
-
-
-def library() -> Any:
-    """Load the library once. Raises `OSError` or `ImportError` if it is not installed."""
-    global _library  # noqa: PLW0603  # loaded once a process
-    if _library is None:
-        _library = _load()
-    return _library
-
-
 class Client:
     """One client of librdkafka with one topic."""
 
     def __init__(self, kind: int, bootstrap: str, topic: str, settings: dict[str, str]) -> None:
-        self.lib = library()
+        self.lib = _load()
         conf = self.lib.rd_kafka_conf_new()
         error = ctypes.create_string_buffer(512)
         wanted = {"bootstrap.servers": bootstrap, **settings}

@@ -1,35 +1,18 @@
-"""Measures the model checker: `python -m benchmarks.model [--only ROW…]`. It uses one process, and the figures are for CPU time."""
+"""Measures the validation of traces, in CPU time: `python -m benchmarks.model [--only ROW…]`.
+
+`tautolog explore` and `tautolog prove` print their own speed.
+"""
 
 import time
+from functools import partial
 
-from benchmarks.framework import OURS, CommandLine, Row, Table, cpu_seconds
+from benchmarks.framework import OURS, CommandLine, Row, Table
 from tautolog_modelcheck.conform.trace_file import emit, parse_trace
 from tautolog_modelcheck.conform.validate import Validator
-from tautolog_modelcheck.explore.compiled import Compiled
-from tautolog_modelcheck.explore.ground import Ground
 from tautolog_modelcheck.explore.random_walk import random_walk
-from tautolog_modelcheck.explore.search import explore
-from tautolog_modelcheck.prove.obligations import prove
 from tautolog_spec.models import MODULES, load
 
 WALKS, STEPS = 20, 80
-
-
-def proof(name):
-    """The seconds of all obligations, and of the slowest one."""
-    began = time.process_time()
-    found = prove(load(name))
-    assert not found.failed, f"{len(found.failed)} obligations of {name} failed"
-    return time.process_time() - began, found.worst
-
-
-def states(epochs):
-    """States a second, without the time that compiles the model."""
-    bounds = {"Replica": 3, "LogSize": 2, "MaxRecords": 2, "MaxLeaderEpoch": epochs - 1}
-    model = load("kip-320")
-    compiling = cpu_seconds(lambda: Compiled(Ground(model, model.sizes(bounds))))
-    began = time.process_time()
-    return explore(model, bounds).distinct / (time.process_time() - began - compiling)
 
 
 def events(name):
@@ -48,13 +31,9 @@ def events(name):
 def main():
     parser = CommandLine("benchmarks.model", __doc__, rounds=1)
     options = parser.parse_args()
-    rows = [Row({f"explore-{n}": f"explore kip-320, {n} epochs, states/s"}, lambda _, n=n: states(n)) for n in (2, 3)]
-    rows += [Row({f"conform-{one}": f"conform {one}, events/s"}, lambda _, one=one: events(one)) for one in MODULES]
-    for one in (name for name in MODULES if load(name).proved):
-        titles = {f"prove-{one}": f"prove {one}, s", f"worst-{one}": f"slowest obligation of {one}, s"}
-        rows.append(Row(titles, lambda _, one=one: proof(one)))
+    rows = [Row({f"conform-{one}": f"conform {one}, events/s"}, partial(events, one)) for one in MODULES]
     chosen = parser.choose(rows, options.only)
-    Table(options, [OURS]).compare(chosen, {OURS: None})
+    Table(options, [OURS]).describe(chosen)
 
 
 if __name__ == "__main__":

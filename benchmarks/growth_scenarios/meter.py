@@ -1,13 +1,11 @@
-"""Measures the steps of brokers, in processor time or in calls, and adds them up for each phase."""
+"""Measures the steps of brokers and adds them up for each phase."""
 
 from __future__ import annotations
 
 import cProfile
 import pstats
-import sys
 import time
 from collections.abc import Callable
-from functools import lru_cache
 from typing import Any
 
 import attrs
@@ -67,19 +65,6 @@ class Stopwatch(Meter):
         elif self.phase:
             pause_ms = (time.thread_time() - self._collecting_since) * 1000
             self._note(f"collector, generation {details['generation']}", pause_ms)
-
-
-class CallCounter(Meter):
-    """Calls of functions, including those in C. The count does not depend on the machine."""
-
-    def _measure(self, _name: str, act: Callable[[], Any]) -> float:
-        events = lru_cache(maxsize=0)(slice)  # counts calls with three arguments, much faster than a function in Python
-        sys.setprofile(events)
-        try:
-            act()
-        finally:
-            sys.setprofile(None)
-        return events.cache_info().misses // 2  # a call and its return
 
 
 class Profiler(Meter):

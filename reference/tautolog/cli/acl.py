@@ -191,7 +191,4 @@ def _show(found: Iterable[Acl], *, as_json: bool) -> None:
         )
         for one in set(found)
     )
-    if as_json:
-        printing.show_json([dict(zip(columns, row, strict=True)) for row in rows])
-    else:
-        printing.show(columns, rows)
+    printing.show(columns, rows, as_json=as_json)

@@ -27,11 +27,7 @@ def features(changes: tuple[str, ...], *, cluster: Cluster, downgrade: bool, as_
         raise Usage("--downgrade needs a feature: add NAME=LEVEL")
     with connect(cluster) as link:
         rows = set_levels(link, wanted, downgrade=downgrade)
-    keys = ("feature", "level", "lowest", "highest")
-    if as_json:
-        printing.show_json([dict(zip(keys, row, strict=True)) for row in rows])
-    else:
-        printing.show(keys, rows)
+    printing.show(("feature", "level", "lowest", "highest"), rows, as_json=as_json)
 
 
 def _levels(changes: tuple[str, ...]) -> dict[str, int]:

@@ -33,12 +33,9 @@ def list_(*, cluster: Cluster, as_json: bool) -> None:
         listed = groups.by_name(admin)
     keys = ("group", "state", "type", "protocol")
     rows = [(name, e.get("group_state"), e.get("group_type"), e.get("protocol_type")) for name, e in listed.items()]
-    if as_json:
-        printing.show_json([dict(zip(keys, row, strict=True)) for row in rows])
-    else:
-        printing.show(keys, rows)
-        if not rows:
-            printing.say(f"no groups on {cluster}")
+    printing.show(keys, rows, as_json=as_json)
+    if not rows and not as_json:
+        printing.say(f"no groups on {cluster}")
 
 
 @group.command()

@@ -47,8 +47,13 @@ def show_traceback() -> None:
     click.echo(escaped_lines(traceback.format_exc().rstrip("\n")), err=True)
 
 
-def show(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, title: str | None = None) -> None:
-    """Print rows. Only a terminal gets the header and the title."""
+def show(
+    columns: Sequence[str], rows: Iterable[Sequence[Any]], *, title: str | None = None, as_json: bool = False
+) -> None:
+    """Print rows. Only a terminal gets the header and the title. In JSON, each row is an object with the columns as keys."""
+    if as_json:
+        show_json([dict(zip(columns, row, strict=True)) for row in rows])
+        return
     if not sys.stdout.isatty():
         for row in rows:
             click.echo("\t".join(escaped(_text(value)) for value in row))

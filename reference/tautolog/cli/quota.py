@@ -70,10 +70,7 @@ def list_(*, cluster: Cluster, as_json: bool) -> None:
         for owner, name, value in client_quotas.describe(cluster)
     ]
     rows.sort(key=str)
-    if as_json:
-        printing.show_json([dict(zip(columns, row, strict=True)) for row in rows])
-    else:
-        printing.show(columns, rows)
+    printing.show(columns, rows, as_json=as_json)
 
 
 def _entity(options: Mapping[str, str | None]) -> dict[str, str]:

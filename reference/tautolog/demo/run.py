@@ -172,12 +172,9 @@ def _all_have_joined(admin: KafkaAdminClient) -> bool:
 
 def leader(bootstrap: str) -> int:
     """Return the broker that leads partition 0."""
-    admin = KafkaAdminClient(bootstrap_servers=bootstrap, **PATIENT)
-    try:
+    with closing(KafkaAdminClient(bootstrap_servers=bootstrap, **PATIENT)) as admin:
         (topic,) = admin.describe_topics([TOPIC])
-        return next(int(part["leader_id"]) for part in topic["partitions"] if part["partition_index"] == 0)
-    finally:
-        admin.close()
+    return next(int(part["leader_id"]) for part in topic["partitions"] if part["partition_index"] == 0)
 
 
 def wait_for_group(bootstrap: str, workers: Workers, seconds: float) -> None:

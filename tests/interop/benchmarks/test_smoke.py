@@ -17,7 +17,7 @@ TABLES = {  # the arguments, and the number of lines
     "benchmarks.cluster": ("--seconds 0.05 --without-kafka --only produce-16kb latency-p50 transactions", 6),
     "benchmarks.core_path": ("--seconds 0.001 --profile", 11),
     "benchmarks.metrics": ("--starts 1 --only small pipelined", 2),
-    "benchmarks.model": ("--only explore-2 conform-idempotence prove-idempotence", 4),
+    "benchmarks.model": ("--only conform-idempotence", 1),
     "benchmarks.simulated": ("--seconds 3 --seeds 1", 2),
     "benchmarks.simulator": ("--seconds 5 --seeds 1", 4),
     "benchmarks.simulators": ("--seconds 5 --seeds 1", 2),

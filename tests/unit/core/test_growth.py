@@ -5,8 +5,8 @@ The sizes and the budget of a step are a twentieth of the real ones. So the same
 
 import pytest
 from benchmarks.growth_scenarios import SCENARIOS, run
-from benchmarks.growth_scenarios.meter import CallCounter
 
+from support.calls import CallCounter
 from tautolog.core import slices
 
 SCALE = 20

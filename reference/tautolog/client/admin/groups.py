@@ -107,6 +107,4 @@ def _set_start_offsets(link: Link, found: groups.Group, offsets: dict[TopicParti
         topics.setdefault(topic, []).append(share.AlterShareGroupOffsetsRequestPartition(index, offset))
     wanted = [share.AlterShareGroupOffsetsRequestTopic(*item) for item in topics.items()]
     answer = link.ask(found.coordinator, ALTER_SHARE_OFFSETS, share.AlterShareGroupOffsetsRequest(found.name, wanted))
-    for result in (answer, *(part for topic in answer.responses for part in topic.partitions)):
-        if result.error_code:
-            raise Failed(link.cluster.refusal(f"group {found.name}", result.error_code, result.error_message))
+    link.cluster.check(f"group {found.name}", answer, *(part for one in answer.responses for part in one.partitions))

@@ -1,8 +1,8 @@
 """Requests to the controller that name one thing many times, or that exceed a limit, are cheap or refused."""
 
 import pytest
-from benchmarks.growth_scenarios.meter import CallCounter
 
+from support.calls import CallCounter
 from support.cluster_world import ClusterWorld
 from support.permissions import GuardedBroker, acl, creating, deleting, peer_of
 from support.whole_broker import WholeBroker

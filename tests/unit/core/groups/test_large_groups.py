@@ -1,8 +1,8 @@
 """Groups with many members, topics or partitions: their changes are stored, and no step looks at all of them for each one."""
 
 import pytest
-from benchmarks.growth_scenarios.meter import CallCounter
 
+from support.calls import calls
 from support.consumer_members import ConsumerMember, settle
 from support.group_world import GroupWorld
 from support.share_states import ShareMember
@@ -186,5 +186,5 @@ def deleted_topics(size):
 
 @pytest.mark.parametrize("work", [classic_joins, streams_reconciliation, standbys, uniform, deleted_topics])
 def test_work_grows_linearly(work):
-    usual, large = (CallCounter()._measure("", lambda size=size: work(size)) for size in (20, 200))
+    usual, large = (calls(lambda size=size: work(size)) for size in (20, 200))
     assert large < 12 * usual
