@@ -57,7 +57,7 @@ class Wanted:
     def changed(self, data: PartitionData) -> bool:
         """Return whether the answer must contain this partition.
 
-        It has records, an error, a divergence or a new offset.
+        It has records, an error, a divergence, a new offset, or a replica that the consumer must read from instead.
         """
         if data.error_code:
             self.high_watermark = -1  # so that the partition is in the first answer after the error
@@ -66,7 +66,7 @@ class Wanted:
         if moved:
             self.high_watermark = data.high_watermark
             self.log_start_offset = data.log_start_offset
-        return moved or bool(data.records) or data.diverging_epoch.end_offset >= 0
+        return moved or bool(data.records) or data.diverging_epoch.end_offset >= 0 or data.preferred_read_replica >= 0
 
 
 Found: TypeAlias = list[tuple[Wanted, PartitionData]]

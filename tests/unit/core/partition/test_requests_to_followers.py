@@ -113,6 +113,15 @@ class TestDeletedRecords:
 
 
 class TestConsumersInARack:
+    def test_leader_repeats_the_replica_in_a_fetch_session(self):
+        world, leader, follower = cluster(replica_selector_class=BY_RACK)
+        world.run(1000)
+        wanted = FetchTopic("orders", partitions=[FetchPartition(0, partition_max_bytes=1 << 20)])
+        first = world.ask(leader, 1, 12, FetchRequest(topics=[wanted], rack_id=f"rack-{follower}", session_epoch=0))
+        again = FetchRequest(session_id=first.session_id, session_epoch=1, rack_id=f"rack-{follower}")
+        answer = world.ask(leader, 1, 12, again)
+        assert [data.preferred_read_replica for topic in answer.responses for data in topic.partitions] == [follower]
+
     def test_leader_returns_the_replica_in_the_rack(self):
         world, leader, follower = cluster(replica_selector_class=BY_RACK)
         world.run(1000)
