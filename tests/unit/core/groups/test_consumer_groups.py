@@ -179,6 +179,19 @@ def test_empty_classic_group_becomes_a_consumer_group_and_keeps_its_offsets():
     assert world.groups.offsets.fetch("g", "t", bytes(16), 0).offset == 5
 
 
+def test_deleted_group_stays_deleted_if_a_classic_member_had_only_asked_for_its_id():
+    world = world_of()
+    protocols = [JoinGroupRequestProtocol("range", subscription("t"))]
+    asked = world.ask("join_group", 5, JoinGroupRequest("g", 10_000, 10_000, "", None, "consumer", protocols))
+    assert asked.error_code == ErrorCode.MEMBER_ID_REQUIRED
+    member = ConsumerMember(world, "a", "t")
+    settle(member)
+    member.request(-1)
+    assert world.ask("delete_groups", 2, DeleteGroupsRequest(["g"])).results[0].error_code == 0
+    world.restart()
+    assert "g" not in world.groups.groups
+
+
 def test_regular_expressions_follow_the_topics():
     world = world_of()
     member = ConsumerMember(world, "a", subscribed_topic_regex="t.*", subscribed_topic_names=None)

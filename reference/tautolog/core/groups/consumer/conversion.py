@@ -46,8 +46,8 @@ def upgraded(
     """
     new = ConsumerGroup(old.group_id, without)
     new.offsets = old.offsets
-    if old.protocol_type is not None:
-        new.unwritten.append((group_key(old.group_id), None))
+    # A group that never had a member may have a record, too: the first JoinGroup writes it, and only returns a member id.
+    new.unwritten.append((group_key(old.group_id), None))
     if old.is_empty():
         return new
     too_many = len(old.members) >= config.get_int("group.consumer.max.size")
