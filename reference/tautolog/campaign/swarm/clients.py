@@ -41,6 +41,7 @@ from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.link import SPOKEN
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.clients.producer import Producer
+from tautolog.sim.clients.restless import RestlessConsumer
 from tautolog.sim.clients.share_consumer import ShareConsumer
 from tautolog.sim.clients.transactions import TransactionalProducer
 from tautolog.sim.cluster import Cluster
@@ -56,6 +57,7 @@ _GROUPS: Final = {
 """The features that add a group. It is named after its protocol."""
 GROUPS: Final = (*_GROUPS.values(), COPIERS, sharing.GROUP)
 """All groups that the workload can have."""
+_RACKS: Final = ("east", "west", "north")
 
 
 def rules_of(mix: Mix) -> str:
@@ -65,10 +67,17 @@ def rules_of(mix: Mix) -> str:
     return f"{rules},allow=committed-offset-regression+nonmonotonic-poll" if Feature.GROUP_EXPIRY in mix else rules
 
 
+def _in_rack(make_broker: Callable[..., Broker], *arguments: Any, **options: Any) -> Broker:
+    options["settings"] = {**options["settings"], "broker.rack": _RACKS[options["node_id"] % len(_RACKS)]}
+    return make_broker(*arguments, **options)
+
+
 class Swarm(Participants):
     """The processes of one seed. Each client has its own stream, so a plan with fewer clients keeps the habits of the others."""
 
     def __init__(self, world: World, shared: SharedState, mix: Mix, make_broker: Callable[..., Broker]) -> None:
+        if Feature.RACKS in mix:
+            make_broker = partial(_in_rack, make_broker)
         super().__init__(Cluster(world, mix.brokers, mix.settings, mix.fsync, make_broker), shared, mix.settings)
         self.mix = mix
         self._timeout_ms = mix.timeout_ms
@@ -156,7 +165,16 @@ class Swarm(Participants):
 
     def _producing(self, stream: Stream) -> dict[str, Any]:
         timeout = self._timeout_ms
-        return {
+        odd = {}
+        if Feature.ODD_BATCHES in self.mix:
+            zstd = [] if Feature.OLD_VERSIONS in self.mix else ["zstd"]  # old versions cannot carry it
+            odd = {
+                "compression": stream.pick(["uncompressed", "gzip", "snappy", "lz4", *zstd]),
+                "most_headers": stream.pick([0, 3]),
+                # a broker forgets a producer by the timestamps of its records
+                "most_backdated_ms": 0 if Feature.PRODUCER_EXPIRY in self.mix else stream.pick([0, timeout]),
+            }
+        return odd | {
             "linger_ms": stream.pick([0, 0, 5]),
             "batch_size": stream.pick([16_384, 200]),
             "request_timeout_ms": stream.between(timeout // 2, 2 * timeout),
@@ -173,6 +191,7 @@ class Swarm(Participants):
         min_bytes, max_partition_bytes = stream.pick([(1, 1_048_576), (1, 300), (1, 1), (500, 1_048_576)])
         return {
             "auto_offset_reset": "earliest",
+            "rack": stream.pick(_RACKS) if Feature.RACKS in self.mix else "",
             "max_wait_ms": self._timeout_ms,
             "min_bytes": min_bytes,
             "max_partition_bytes": max_partition_bytes,
@@ -271,11 +290,18 @@ class Swarm(Participants):
         habits = self._habits(
             stream, commits, generations=protocol == "classic" and Feature.GROUP_EXPIRY not in self.mix
         )
+        kind: Callable[..., Consumer] = Consumer
+        if Feature.RESTLESS_MEMBERS in self.mix:
+            kind = partial(RestlessConsumer, changes=stream.between(0, 3), most_pause_ms=2 * self._timeout_ms)
+            options |= {
+                "server_assignor": stream.pick([None, "range", "uniform"]),
+                "by_pattern": stream.happens(400_000),
+            }
 
         def make(process: ClientProcess) -> Application:
             own = self.own_stream(process)
             spoken = own.pick(["classic", "consumer"]) if protocol == "mixed" else protocol
-            client = self.connect(Consumer, process, group_protocol=spoken, **options)
+            client = self.connect(kind, process, group_protocol=spoken, **options)
             return MemberApplication(client, self.shared, own, process.host, habits)
 
         return make

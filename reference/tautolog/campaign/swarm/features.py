@@ -40,6 +40,12 @@ class Feature(StrEnum):
     LOGINS = "logins"
     """Clients log in with SASL, and need ACLs."""
     QUOTAS = "quotas"
+    RACKS = "racks"
+    """Brokers have racks, and consumers read from a follower in their own."""
+    RESTLESS_MEMBERS = "restless-members"
+    """Members leave cleanly and change their subscriptions. Some choose assignors and use regular expressions."""
+    ODD_BATCHES = "odd-batches"
+    """Producers compress, add headers, and send timestamps that are out of order."""
     OLD_VERSIONS = "old-versions"
     GROUP_EXPIRY = "group-expiry"
     """Offsets and groups expire."""
@@ -68,6 +74,9 @@ _PER_MILLION: Final = {
     Feature.ADMIN: 400_000,
     Feature.LOGINS: 150_000,
     Feature.QUOTAS: 80_000,
+    Feature.RACKS: 150_000,
+    Feature.RESTLESS_MEMBERS: 350_000,
+    Feature.ODD_BATCHES: 350_000,
     Feature.OLD_VERSIONS: 300_000,
     Feature.GROUP_EXPIRY: 200_000,
     Feature.PRODUCER_EXPIRY: 150_000,

@@ -14,6 +14,8 @@ from unittest.mock import patch
 from tautolog.campaign import sharing
 from tautolog.campaign.swarm.features import Feature, Mix
 from tautolog.campaign.swarm.operators import logins
+from tautolog.core import api
+from tautolog.core.partition.fetches import BY_RACK
 from tautolog.sim.choices import Choices
 
 Values = Mapping[str, Sequence[int | float | str]]
@@ -22,6 +24,9 @@ NEVER: Final = 2**63 - 1
 
 _LIMITS: Final[Mapping[tuple[str, ...], Sequence[int]]] = {
     ("slices.BUDGET",): (400, 60, 150),
+    ("partition.turns.BUDGET",): (0,),
+    ("api.produce._WIDE",): (1, 0),
+    ("api.produce._AT_ONCE",): (1,),
     ("partition.partition.FETCHED_AT_ONCE",): (4, 1),
     ("partition.followers.MOST_PARTITIONS",): (3, 1),
     ("timers.MOST_AT_ONCE",): (4, 1),
@@ -52,6 +57,9 @@ def broker_settings(choices: Choices, mix: Mix) -> dict[str, str]:
         values["group.streams.topology.description.plugin.class"] = [
             "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin"
         ]
+        values["auto.create.topics.enable"] = ["false", "true"]
+    if Feature.RACKS in mix:
+        values["replica.selector.class"] = [BY_RACK]
     if Feature.LOGINS in mix:
         values |= logins.SETTINGS
     if Feature.QUOTAS in mix:
@@ -188,6 +196,8 @@ def limits(choices: Choices, mix: Mix) -> dict[str, int]:
 @contextmanager
 def replaced(constants: Mapping[str, int]) -> Iterator[None]:
     """Replace constants of the core for the whole process. They are no configs, because no user should change them."""
+    api.handlers()  # a handler that is imported later would keep a replaced value for ever
+    api.handlers(for_nodes=True)
     with ExitStack() as stack:
         for name, value in constants.items():
             stack.enter_context(patch(f"tautolog.core.{name}", value))

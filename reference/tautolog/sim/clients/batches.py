@@ -102,6 +102,7 @@ class Lane:
     __slots__ = (
         "epoch",
         "in_flight",
+        "leader",
         "next_sequence",
         "open",
         "partition",
@@ -119,6 +120,8 @@ class Lane:
         self.queue: deque[Batch] = deque()
         self.open: Batch | None = None
         self.in_flight: list[Batch] = []
+        self.leader: object = None
+        """The broker that got the last batch."""
         self.producer_id = -1
         self.epoch = -1
         self.next_sequence = 0

@@ -285,7 +285,7 @@ class Fetcher:
         )  # fmt: skip
         if position is None or asked is None or asked[0] != position.fetch_offset or position.resetting:
             return
-        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and position.replica < 0:  # a follower may only be behind
             position.resetting = True
             self.out_of_range.append((topic, partition))
         elif data.error_code != ErrorCode.NONE:
@@ -296,6 +296,10 @@ class Fetcher:
         elif data.preferred_read_replica >= 0:
             position.replica = data.preferred_read_replica
         else:
+            if (
+                not data.records
+            ):  # the follower may be cut off; Kafka's consumer asks the leader again after some minutes
+                position.replica = -1
             position.high_watermark = data.high_watermark
             if data.records:
                 self._unpack(topic, partition, position, data)

@@ -228,6 +228,8 @@ class Producer(ClusterClient):
                 if batch is None:
                     continue
                 leader = self.leader((lane.topic, lane.partition))
+                if lane.in_flight and lane.written < 0 and leader != lane.leader and self.idempotent:
+                    continue  # as librdkafka: a new leader would take a later batch as the first one (KAFKA-15591)
                 if leader is not None and self._requests.get(leader, 0) < self.max_in_flight:
                     ready.setdefault(leader, []).append((lane, batch))
             for address, batches in ready.items():
@@ -277,6 +279,7 @@ class Producer(ClusterClient):
         for lane, batch in batches:
             lane.queue.popleft()
             lane.in_flight.append(batch)
+            lane.leader = address
             if self.idempotent and batch.sequence < 0:
                 batch.producer_id, batch.epoch, batch.sequence = lane.producer_id, lane.epoch, lane.next_sequence
                 lane.next_sequence = (lane.next_sequence + len(batch.records)) & 0x7FFFFFFF

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Keeper, Subject
 from tautolog.campaign.swarm.operators.operator import Operator, error_of
@@ -127,7 +127,7 @@ class Configs(Keeper):
     """A subject has a name such as `GROUP/name`. Its state is a dictionary."""
 
     name = "configs"
-    blank: Any = {}  # noqa: RUF012  # states are never changed
+    blank: ClassVar[Any] = {}
 
     def new_name(self) -> str:
         """Choose a resource that is no subject yet."""

@@ -63,7 +63,7 @@ class Keeper(Operator):
     """Subclasses name their `changes`, and `read` a subject."""
 
     blank: ClassVar[Any] = None
-    """The state of a new subject."""
+    """The state of a new subject. States are replaced, never changed."""
 
     def __init__(self, scene: Scene, stream: Stream) -> None:
         super().__init__(scene, stream)

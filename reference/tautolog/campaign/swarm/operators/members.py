@@ -17,6 +17,8 @@ from tautolog.campaign.swarm.operators.topics import creation, deletion, growth
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.subscription import write_assignment
 from tautolog.core.messages import consumer_group_heartbeat as consumer
+from tautolog.core.messages import offset_commit as committing
+from tautolog.core.messages import offset_delete as deleting
 from tautolog.core.messages import streams_group_heartbeat as streams
 from tautolog.core.messages import streams_group_topology_description_update as topology
 from tautolog.core.messages.consumer_group_describe import ConsumerGroupDescribeRequest
@@ -25,6 +27,7 @@ from tautolog.core.messages.describe_groups import DescribeGroupsRequest
 from tautolog.core.messages.heartbeat import HeartbeatRequest
 from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.core.messages.share_group_describe import ShareGroupDescribeRequest
 from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tautolog.core.messages.streams_group_describe import StreamsGroupDescribeRequest
@@ -74,7 +77,8 @@ class Members(Operator):
         self._members: list[_Member] = []
         self._joined = 0
         self._coordinator: int | None = None
-        self._assignors = stream.pick([[None], ["range"], [None, "range", "uniform"]])
+        self._assignors: Any = stream.pick([[None], ["range"], [None, "range", "uniform"]])
+        self._instance_ids: Any = stream.pick([[None], [None, "static"], ["static", "other"]])
         self._topology = self._choose_topology()
 
     def step(self) -> Script[None]:
@@ -84,16 +88,24 @@ class Members(Operator):
         if broker is None:
             return
         if stream.happens(120_000):
-            changes = [creation(self.topic, 2, {})] * 3 + [growth(self.topic, 3, None), deletion(self.topic).body]
+            asked = MetadataRequest([MetadataRequestTopic(name=self.topic)], allow_auto_topic_creation=True)
+            changes = [
+                *[creation(self.topic, 2, {})] * 2,
+                asked,
+                growth(self.topic, 3, None),
+                deletion(self.topic).body,
+            ]
             yield from self.ask(self.any_broker(), stream.pick(changes))
         if not self._members or (len(self._members) < 3 and stream.happens(350_000)):
             self._joined += 1
             classic = self.kind in {"classic", "consumer"} and stream.happens(850_000) == (self.kind == "classic")
-            instance_id = None if self.kind == "share" else stream.pick([None, None, "static"])
+            instance_id = None if self.kind == "share" else stream.pick(self._instance_ids)
             self._members.append(_Member("" if classic else f"member-{self._joined}", instance_id, classic))
         member = stream.pick(self._members)
         if (member.epoch or member.generation >= 0) and stream.happens(150_000):
             yield from self._leave(broker, member)
+        elif (member.epoch or member.generation >= 0) and self.kind != "share" and stream.happens(150_000):
+            yield from self._commit(broker, member)
         else:
             yield from (self._classic if member.classic else self._heartbeat)(broker, member)
 
@@ -109,6 +121,19 @@ class Members(Operator):
             self._members = [other for other in self._members if other is not member]
             return None
         return answer
+
+    def _commit(self, broker: int, member: _Member) -> Script[None]:
+        """Commit an offset, perhaps with an epoch that the member does not have. Then ask to delete the offset."""
+        topic, ahead = next(iter(self.scene.topics)), self.stream.pick([0, 0, 1000])
+        topics = [committing.OffsetCommitRequestTopic(topic, partitions=[committing.OffsetCommitRequestPartition()])]
+        epoch = (member.generation if member.classic else member.epoch) + ahead
+        body = committing.OffsetCommitRequest(self.group, epoch, member.member_id, member.instance_id, topics=topics)
+        answer = yield from self.ask(broker, body, 9, 9)
+        stale = ErrorCode.STALE_MEMBER_EPOCH, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS
+        self.expect_error(answer, *[0] * (not ahead), *stale, *_REMOVED, guarantee=Guarantee.FENCED_MEMBER)
+        part = deleting.OffsetDeleteRequestTopic(topic, [deleting.OffsetDeleteRequestPartition(0)])
+        answer = yield from self.ask(broker, deleting.OffsetDeleteRequest(self.group, [part]))
+        self.expect_error(answer, 0, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, ErrorCode.GROUP_ID_NOT_FOUND)
 
     def _subscribe(self, member: _Member) -> None:
         member.topics = self.stream.some([*self.scene.topics, self.topic], 600_000) or [self.topic]

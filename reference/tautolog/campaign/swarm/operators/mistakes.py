@@ -74,7 +74,7 @@ NOBODY: Final = "nobody"
 _ID: Final = b"no such topic id"
 _INVALID, _NO_TOPIC = Error.INVALID_REQUEST, Error.UNKNOWN_TOPIC_OR_PARTITION
 _NO_TOPIC_OR_ID: Final = (_NO_TOPIC, Error.UNKNOWN_TOPIC_ID)
-_WITH_ERROR_SINCE: Final = {OffsetFetchRequest: 2, DescribeLogDirsRequest: 3}
+_WITH_ERROR_SINCE: Final[dict[Any, int]] = {OffsetFetchRequest: 2, DescribeLogDirsRequest: 3}
 """In older versions, a refusal is an empty answer."""
 
 
@@ -138,6 +138,7 @@ def _of_topics(topic: str) -> list[Row]:
         (DeleteTopicsRequest([DeleteTopicState(topic, _ID)]), _INVALID, 6),
         (DeleteTopicsRequest([DeleteTopicState()]), _INVALID, 6),
         (MetadataRequest([MetadataRequestTopic(name="a b")]), Error.INVALID_TOPIC_EXCEPTION),
+        (MetadataRequest([MetadataRequestTopic(name=NOBODY)], allow_auto_topic_creation=False), _NO_TOPIC, 4),
         (MetadataRequest([MetadataRequestTopic(_ID, None)]), Error.UNKNOWN_TOPIC_ID, 12),
         (paging.DescribeTopicPartitionsRequest([paging.TopicRequest(NOBODY)]), _NO_TOPIC),
         (paging.DescribeTopicPartitionsRequest([paging.TopicRequest(topic)], 5, cursor), _INVALID),
@@ -281,6 +282,7 @@ def _forbidden(topic: str, topic_id: bytes) -> list[Any]:
         _alter(2, topic, ("retention.bytes", 0, "1")),
         _describe(2, topic),
         MetadataRequest([MetadataRequestTopic(name=topic)]),
+        MetadataRequest([MetadataRequestTopic(name=NOBODY)], allow_auto_topic_creation=True),
         paging.DescribeTopicPartitionsRequest([paging.TopicRequest(topic)]),
         producers.DescribeProducersRequest([producers.TopicRequest(topic, [0])]),
         FindCoordinatorRequest(NOBODY, 0, [NOBODY]),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from tautolog.campaign.swarm.operators.contents import Contents
 from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Subject
@@ -44,7 +44,7 @@ class _OfGroup(Contents):
     """A subject is a group. Its state has an entry for some of the partitions of its topic."""
 
     partitions = len(_INDEXES)
-    blank: Any = {}  # noqa: RUF012  # states are never changed
+    blank: ClassVar[Any] = {}
 
     def responsible(self, subject: Subject) -> Script[list[int]]:
         """The coordinator."""

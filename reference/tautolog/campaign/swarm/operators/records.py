@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from hashlib import shake_128
 from typing import Any, Final, NamedTuple
 
 from tautolog.campaign.swarm.operators.contents import Contents
@@ -15,14 +16,15 @@ from tautolog.core.messages._base import ZERO_UUID, Buffer
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.records.batch import batches, parse
+from tautolog.core.records.batch import batches, parse, stamp
 from tautolog.core.records.codecs import Codec, packed
 from tautolog.core.records.record import Record, build, records
 from tautolog.sim.clients.scripts import Script
 
 LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL, LATEST_TIERED = -1, -2, -3, -4, -5
 _SINCE: Final = {NEWEST: 7, EARLIEST_LOCAL: 8, LATEST_TIERED: 9}
-_LARGEST_BATCH: Final = 3000
+_LARGEST_BATCH: Final = 15_000
+_FEW_RECORDS: Final = 4
 _FIRST_MS: Final = 1_000_000
 """The timestamps are long ago, so that no clock takes them for the future."""
 
@@ -74,13 +76,15 @@ class Records(Contents):
         return [self._write] * 4 + [self._write_wrongly, self._delete]
 
     def _new_records(self, log: Log) -> list[Record]:
+        """The broker checks a batch in different ways, by the number and the size of its records."""
         pick = self.stream.pick
+        large = pick([None] * 5 + [600])
         return [
             Record(
                 offset,
                 _FIRST_MS + 10 * offset + pick([0, 0, 10, -35, 60]),
                 pick([None, b"", b"key"]),
-                pick([None, b"%d" % offset, b"." * 70]),
+                shake_128(b"%d" % offset).digest(large) if large else pick([None, b"%d" % offset, b"." * 70]),
                 pick([[], [("name", b"value"), ("", None)]]),
             )
             for offset in range(log.end, log.end + pick([1, 2, 4, 18]))
@@ -93,12 +97,16 @@ class Records(Contents):
     def _write(self, subject: Subject) -> Change:
         log: Log = subject.state
         new, codec = self._new_records(log), self.stream.pick([Codec.uncompressed, *Codec])
+        if self.stream.below(2):  # most clients end a batch with its newest record
+            new[-1] = new[-1]._replace(timestamp=max(record.timestamp for record in new))
         batch = build(new)
+        if len(new) <= _FEW_RECORDS and self.stream.happens(150_000):  # the broker must correct this max timestamp
+            stamp(batch, parse(batch), _FIRST_MS - 500, log_append_time=False)
         body = self._produce(subject, packed(batch, parse(batch), codec)[0])
         return Change(body, Log(log.start, (*log.records, *new)), since=7 if codec is Codec.zstd else 0)
 
     def _write_wrongly(self, subject: Subject) -> Change:
-        new = self._new_records(subject.state)[:4]
+        new = self._new_records(subject.state)[:_FEW_RECORDS]
         batch, invalid = bytes(build(new)), ErrorCode.INVALID_RECORD
         wrong, error = self.stream.pick(
             [

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Keeper, Subject
 from tautolog.campaign.swarm.operators.logins import PASSWORD, TENANTS, upsertion
@@ -36,7 +36,7 @@ class Acls(Keeper):
     """A subject is a user. Its state is the sorted list of its ACLs, which are about the first topic of the workload."""
 
     name = "acls"
-    blank: Any = []  # noqa: RUF012  # states are never changed
+    blank: ClassVar[Any] = []
 
     @property
     def _topic(self) -> str:
@@ -136,7 +136,7 @@ class Users(Keeper):
     """A subject is a user. Its state has the number of iterations for each mechanism. This number is also the password."""
 
     name = "users"
-    blank: Any = {}  # noqa: RUF012  # states are never changed
+    blank: ClassVar[Any] = {}
     _ITERATIONS: Final = scram.ITERATIONS[:2]
 
     def changes(self, subject: Subject) -> Sequence[Callable[[Subject], Change]]:  # noqa: ARG002  # always the same
@@ -194,7 +194,7 @@ class Quotas(Keeper):
     """A subject is a client id, alone or of the default user. Its state has the value of each quota."""
 
     name = "quotas"
-    blank: Any = {}  # noqa: RUF012  # states are never changed
+    blank: ClassVar[Any] = {}
     _TINY: Final = 10.0
     _PROBE_BYTES: Final = 2000
 
@@ -218,7 +218,7 @@ class Quotas(Keeper):
             wrong = limiting.OpData(*self.stream.pick([(PRODUCED, -1.0), (PRODUCED, 1.5), ("no_such_rate", 1.0)]))
             body = _quota_request(entity, [valid, wrong])
         else:
-            entities = [[], entity * 2, [("team", "a")], [("ip", "nowhere")], [(USER, "")]]
+            entities: list[Any] = [[], entity * 2, [("team", "a")], [("ip", "nowhere")], [(USER, "")]]
             body = _quota_request(self.stream.pick(entities), [valid])
         return Change(body, refused=[ErrorCode.INVALID_REQUEST])
 

@@ -1,0 +1,103 @@
+"""Each operator of `swarm` accepts a correct broker, and notices a handler that does the wrong thing."""
+
+import pytest
+
+from tautolog.campaign.profiles import PROFILES
+from tautolog.campaign.run import Run
+from tautolog.campaign.swarm.features import Feature, draw_mix
+from tautolog.campaign.swarm.operators import crew
+from tautolog.core.api import describe_log_dirs, update_features
+from tautolog.core.controller import config_changes
+from tautolog.core.controller.controller import Controller
+from tautolog.core.errors import ErrorCode
+from tautolog.core.groups.exclusive_steps import ExclusiveSteps
+from tautolog.core.groups.offsets import Offsets
+from tautolog.core.groups.share.offsets import ShareOffsets
+from tautolog.core.log.log import Log
+from tautolog.core.metadata.acls import EVERYTHING
+from tautolog.core.permissions.authorizer import Authorizer
+from tautolog.core.quotas import Quotas
+from tautolog.core.security import scram
+from tautolog.sim.choices import Seeded
+from tautolog.sim.guarantees import Guarantee
+
+KINDS = {kind.name: kind for kind, *_ in crew.KINDS}
+
+
+def run(monkeypatch, names, seed=1, *features, steps=30):
+    monkeypatch.setattr(crew, "KINDS", [(KINDS[name], Feature.ADMIN, 1_000_000, steps) for name in names])
+    mix = draw_mix(Seeded(seed), features=[Feature.ADMIN, *features], brokers=1, seconds=2)
+    clients = [f"operator-{name}" for name in names]
+    return Run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix, plan=[], clients=clients).execute()
+
+
+def test_all_operators_accept_a_correct_broker_and_repeat_their_run(monkeypatch):
+    first, second = (run(monkeypatch, KINDS, 1, Feature.LOGINS, Feature.QUOTAS, steps=8) for _ in range(2))
+    assert not first.outcome, first.verdict.reason
+    assert b"denied principal=User:guest" in first.history
+    assert first.digest == second.digest
+
+
+def writes_what_it_should_validate(original):
+    return lambda *arguments, **_options: original(*arguments, validate_only=False)
+
+
+def never_deletes(original):
+    return lambda known, now, changes: original(known, now, [one for one in changes if one.operation != 1])
+
+
+def searches_too_late(original):
+    return lambda log, timestamp: original(log, timestamp and timestamp + 1)
+
+
+def always_commits(original):
+    return lambda *arguments, committed: original(*arguments, committed=True)
+
+
+def forgets_a_topic(original):
+    def answer(*fields):
+        described = original(*fields)
+        del described.topics[-1:]
+        return described
+
+    return answer
+
+
+def takes_any_proof(original):
+    """The keys of a user stay valid after they were replaced or deleted."""
+    first = {}
+    return lambda own, message, find, nonce: original(
+        own,
+        message,
+        lambda name: first.get((own, name)) or first.__setitem__((own, name), find(name)) or find(name),
+        nonce,
+    )
+
+
+def returns(value):
+    return lambda _original: lambda *_arguments, **_options: value
+
+
+CHANGES, DESCRIPTIONS, PERMISSIONS = Guarantee.ADMIN_CHANGES, Guarantee.DESCRIPTIONS, Guarantee.PERMISSIONS
+BUGS = [
+    ("topics", Controller, "create_topics", writes_what_it_should_validate, CHANGES),
+    ("configs", config_changes, "_outcome", never_deletes, CHANGES),
+    ("features", update_features, "_direction", returns(None), CHANGES),
+    ("records", Log, "searching", searches_too_late, DESCRIPTIONS),
+    ("offsets", Offsets, "delete", returns(ErrorCode.NONE), CHANGES),
+    ("share-offsets", ShareOffsets, "delete", lambda _: lambda _own, _group, _topics, then: then({}), CHANGES),
+    ("members", ExclusiveSteps, "_leave", returns(None), DESCRIPTIONS),
+    ("own-transactions", Offsets, "end_transaction", always_commits, Guarantee.ATOMIC_TRANSACTIONS),
+    ("inspection", describe_log_dirs, "DescribeLogDirsResult", forgets_a_topic, DESCRIPTIONS),
+    ("mistakes", config_changes, "_resource_problem", returns(None), CHANGES),
+    ("acls", Authorizer, "operations", returns(EVERYTHING), PERMISSIONS),
+    ("users", scram.Mechanism, "server", takes_any_proof, PERMISSIONS),
+    ("quotas", Quotas, "count", returns(0), DESCRIPTIONS),
+]
+
+
+@pytest.mark.parametrize(("name", "owner", "attribute", "bug", "guarantee"), BUGS, ids=[bug[0] for bug in BUGS])
+def test_an_operator_finds_a_bug(monkeypatch, name, owner, attribute, bug, guarantee):
+    monkeypatch.setattr(owner, attribute, bug(getattr(owner, attribute)))
+    features = [Feature.LOGINS] * (guarantee is PERMISSIONS)
+    assert any(guarantee.encode() in run(monkeypatch, [name], seed, *features).history for seed in range(1, 12))
