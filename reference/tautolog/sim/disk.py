@@ -332,6 +332,15 @@ class SimDisk:
             other.system.mount(_with_root(data.copy(durable=durable, only=folder)))
         return other
 
+    def after_power_cut(self, folder: str, chance: RandomNumbers) -> SimDisk:
+        """Like `copy` for one top-level folder, but `chance` decides the fate of each unsynced change in it."""
+        other, data = SimDisk(), Folder()
+        found = self.system.find(f"{_ROOT}/{folder}")
+        if isinstance(found, Folder):
+            data.add(folder, found.after_power_cut(chance))
+        other.system.mount(_with_root(data))
+        return other
+
     def digest(self) -> str:
         """Return a SHA-256 hash of all names and of the bytes that a reader sees."""
         total = sha256()

@@ -5,6 +5,7 @@ Each change has a number, which grows with the time. A sync makes the changes of
 
 from __future__ import annotations
 
+from copy import copy
 from typing import Final, Protocol
 
 SECTOR: Final = 512
@@ -111,6 +112,23 @@ class Folder:
             if not only or name == only:
                 twin = node.copy(durable=durable) if isinstance(node, Folder) else File(bytes_of(node, durable=durable))
                 other.add(name, twin)
+        return other
+
+    def after_power_cut(self, chance: RandomNumbers) -> Folder:
+        """Return an independent folder with the files that a power cut may leave here. The folder itself survives."""
+        names, other = Folder(), Folder()
+        names.durable = dict(self.durable)
+        for move in self.pending:
+            if len(move.folders) == 1 and chance.below(2):
+                twin = copy(move)
+                twin.source, twin.target = (place and (names, place[1]) for place in (move.source, move.target))
+                twin.persist()
+        for name, node in names.durable.items():
+            if isinstance(node, File):
+                file = File(node.durable)
+                file.pending = node.pending.copy()
+                file.power_cut(chance)
+                other.add(name, file)
         return other
 
     def add(self, name: str, node: File | Folder) -> None:

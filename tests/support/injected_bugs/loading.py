@@ -13,6 +13,7 @@ from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.exclusive_steps import ExclusiveSteps
 from tautolog.core.groups.streams.heartbeats import StreamsHeartbeats
+from tautolog.core.log.dropping import Dropped
 from tautolog.core.log.log import Log
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.segment import Segment
@@ -132,5 +133,25 @@ BUGS = {
     ),
     "leader_epochs_are_not_written": Edit(
         Log._write_epochs, "self.epochs.encode()", "EpochCache().encode()", "maintenance", r"the log of .*: epochs"
+    ),
+    "clean_stop_loses_the_high_watermark": Edit(
+        Log.prepare_close, "self._planned = self._plan()", "pass", "small", "high_watermark is .* after a clean stop"
+    ),
+    "checkpoint_does_not_wait_for_the_sync": Edit(
+        Log.checkpoint,
+        "self._when_durable(partial(self._complete, planned, self.unscanned))",
+        "self._complete(planned, 0)",
+        "maintenance",
+        "after a power cut",
+    ),
+    "segments_are_removed_before_the_new_start_is_durable": Edit(
+        Dropped.add, "self._when_durable(durable)", "durable()", "maintenance", "after a power cut"
+    ),
+    "old_snapshots_are_removed_before_the_new_one_is_durable": Edit(
+        MetadataLog._write_snapshot,
+        "self._runtime.when_durable(lambda: self._drop_below(snapshot))",
+        "self._drop_below(snapshot)",
+        "maintenance",
+        "after a power cut, the metadata log",
     ),
 }

@@ -11,10 +11,20 @@ from tautolog.campaign.checks import Check
 from tautolog.campaign.checks.loading.coordinators import CoordinatorsLoad
 from tautolog.campaign.checks.loading.logs import LogsLoad
 from tautolog.campaign.checks.loading.metadata import MetadataLoads
+from tautolog.campaign.checks.loading.power_cuts import PowerCutsAreSurvived
+from tautolog.campaign.checks.loading.recoveries import Recoveries
 from tautolog.campaign.checks.loading.share_partitions import SharePartitionsLoad
 from tautolog.campaign.checks.loading.timers import TimersAreSet
 
 
 def checks() -> list[Check]:
     """Return the checks for one run."""
-    return [TimersAreSet(), CoordinatorsLoad(), SharePartitionsLoad(), MetadataLoads(), LogsLoad()]
+    recoveries = Recoveries()
+    return [
+        TimersAreSet(),
+        CoordinatorsLoad(),
+        SharePartitionsLoad(),
+        MetadataLoads(),
+        LogsLoad(recoveries),
+        PowerCutsAreSurvived(recoveries),
+    ]

@@ -193,7 +193,7 @@ class CoordinatorsLoad(Check):
 
     def _candidates(self, running: Running, *, shortcut: bool = True) -> Iterator[Candidate]:
         for broker, disk in running:
-            for kind in () if broker.slices.busy or getattr(disk, "damaged", False) else _KINDS:
+            for kind in () if broker.slices.busy or disk.damaged else _KINDS:
                 journal: Journal = getattr(broker, kind.attribute).journal
                 logs = list(journal._sources.values())
                 if (
@@ -203,7 +203,12 @@ class CoordinatorsLoad(Check):
                 ):
                     version = [(log, log.end_offset) for log in logs]
                     check = partial(self._check, broker, disk, kind, shortcut=shortcut)
-                    yield Candidate((broker.node_id, kind.name), version, [log._cleaned_to for log in logs], check)
+                    yield Candidate(
+                        (broker.node_id, kind.name),
+                        version,
+                        [(log._cleaned_to, log.epochs.latest) for log in logs],
+                        check,
+                    )
 
     def _check(self, broker: Broker, disk: SimDisk, kind: _Kind, *, shortcut: bool) -> int:
         twin = twin_of(broker, disk)

@@ -34,7 +34,7 @@ from tautolog.sim.steps import BrokenInvariant
 _COST_PER_LOOK: Final = 150
 _RULES: Final = Rules(
     volatile={
-        Acls: ("_cache",),
+        Acls: ("_cache",),  # see `_check_memory`
         ElectionState: ("leader_id",),  # a node that starts asks for the leader again
     },
     # A record without directories and one with unassigned directories mean the same.
@@ -53,7 +53,7 @@ class MetadataLoads(Check):
     def look(self, running: Running) -> None:
         """See `Check.look`."""
         for broker, disk in running:
-            if self._votes.get(broker.node_id) is not broker.quorum.election and not getattr(disk, "damaged", False):
+            if self._votes.get(broker.node_id) is not broker.quorum.election and not disk.damaged:
                 self._votes[broker.node_id] = broker.quorum.election
                 with loading(broker.node_id, "the vote"), disk.without_faults():
                     saved = state.load(disk)
@@ -69,7 +69,7 @@ class MetadataLoads(Check):
                 self._check_effects(broker, twin_of(broker, disk))
         for broker, disk in running[:1]:  # the others have the same image
             self._check_snapshot(broker)
-            if _at_rest(broker) and not getattr(disk, "damaged", False):
+            if _at_rest(broker) and not disk.damaged:
                 self._check_start(broker, disk)
 
     def _candidates(self, running: Running) -> Iterator[Candidate]:
@@ -82,7 +82,7 @@ class MetadataLoads(Check):
             )
             if broker.quorum.leader is not None:
                 yield Candidate("snapshot", offset, None, partial(self._check_snapshot, broker))
-            if not getattr(disk, "damaged", False):
+            if not disk.damaged:
                 check = partial(self._check_start, broker, disk)
                 yield Candidate((broker.node_id, "start"), offset // 64, broker.quorum.log.snapshot, check)
 
@@ -128,6 +128,14 @@ class MetadataLoads(Check):
     def _check_memory(self, broker: Broker, disk: SimDisk, running: Running) -> int:
         self._check_copies(broker, running)
         self._check_effects(broker, twin_of(broker, disk))
+        acls = broker.image.acls
+        self._compare(
+            broker,
+            "the cache of the ACLs",
+            acls._cache,
+            {key: acls._decide(*key) for key in acls._cache},
+            "in the ACLs",
+        )
         return 500 + 30 * broker.image.partition_count
 
     def _check_copies(self, broker: Broker, running: Running) -> None:

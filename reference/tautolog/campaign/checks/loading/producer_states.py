@@ -16,12 +16,14 @@ from tautolog.core.log.log import Log
 from tautolog.core.log.producers import Producer, ProducerStates
 
 
-def normal_states(live: Log, loaded: Log, expired: Collection[int]) -> tuple[dict[str, object], dict[str, object]]:
-    """Return the two values to compare. `expired` are the producers that a replica may have forgotten."""
+def normal_states(
+    live: Log, loaded: Log, start: int, expired: Collection[int]
+) -> tuple[dict[str, object], dict[str, object]]:
+    """Return the two values to compare, from the offset `start` on. `expired` are the producers that a replica may have forgotten."""
     logs = live, loaded
-    start = max(log.start_offset for log in logs)
     first = max((log.segments[0].base_offset if log.segments else log.start_offset) for log in logs)
-    committed = max(log.high_watermark for log in logs)
+    # As in Kafka, a snapshot does not say which of its markers were committed. Their outcome is final anyway.
+    committed = max(offset for log in logs for offset in (log.high_watermark, *log._snapshots.offsets))
     one, other = (_normal(log.producers, expired, start, committed) for log in logs)
     if first:
         _forget_deleted(one, other, start)
