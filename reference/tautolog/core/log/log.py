@@ -238,9 +238,10 @@ class Log:
             if planned.recovery_point > self.high_watermark:
                 self._write_checkpoint(self._written)  # saves the high watermark
                 return
+            before = self._written  # a power cut may restore it
             self._write_checkpoint(planned)
             self.unscanned -= scanned
-            self._snapshots.remove_old(self.end_offset)
+            self._snapshots.remove_old(self.end_offset, before.snapshot)
         except StorageError as error:
             self._report("warning", f"{self.folder} has no new checkpoint: {error}")
 
@@ -442,7 +443,7 @@ class Log:
             segment.cut(position, end)
         self.high_watermark = min(self.high_watermark, end)
         self._cleaned_to = min(self._cleaned_to, end)
-        self._snapshots.remove_old(self.end_offset)
+        self._snapshots.remove_old(self.end_offset, self._written.snapshot)
 
     def restart_at(self, offset: int, then: Action | None = None) -> None:
         """Remove everything.

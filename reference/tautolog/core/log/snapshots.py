@@ -26,9 +26,13 @@ class Snapshots:
         if offset not in self.offsets:
             self.offsets.append(offset)
 
-    def remove_old(self, end_offset: int) -> None:
-        """Keep the last two, because a power cut may restore the checkpoint before the last one."""
-        kept = sorted(offset for offset in self.offsets if offset <= end_offset)[-2:]
+    def remove_old(self, end_offset: int, needed: int) -> None:
+        """Keep the last two, and `needed`: the one of a checkpoint that a recovery may find.
+
+        It can be older, because a snapshot stays when its checkpoint is given up for records that are not committed.
+        """
+        valid = sorted(offset for offset in self.offsets if offset <= end_offset)
+        kept = [offset for offset in valid if offset == needed or offset in valid[-2:]]
         self.remove(offset for offset in self.offsets if offset not in kept)
         self.offsets = kept
 

@@ -268,3 +268,17 @@ def test_batch_must_have_its_final_offset():
     one = parse(data)
     assign(data, one, 50, 0)
     assert states(one).producers[7].batches[0].base_offset == 50
+
+
+def test_snapshot_of_the_checkpoint_outlives_later_ones_of_uncommitted_records():
+    tried = TryLog()
+    tried.append(b"committed", producer_id=7, producer_epoch=0, base_sequence=0)
+    tried.checkpoint()
+    for sequence in (1, 2):  # the high watermark stays, so these checkpoints are given up
+        tried.append(b"uncommitted", producer_id=7, producer_epoch=0, base_sequence=sequence)
+        tried.log.checkpoint()
+        tried.settle()
+    tried.append(b"diverging", producer_id=7, producer_epoch=0, base_sequence=3)
+    tried.truncate(3)
+    assert tried.reopen().producers.producers[7].last_sequence == 2
+    assert tried.reports == [], "the recovery finds the snapshot that its checkpoint names"
