@@ -8,6 +8,7 @@ bytes after the tracked size are never read, and the next append overwrites them
 
 `replace` writes the new content of `NAME` to another file, `NAME~NUMBER~CHECKSUM`, which is renamed to `NAME` after a sync. If the
 process ends before that, the next process finds both files. It uses the new one if its checksum is right, and else the old one.
+If such a file cannot be renamed or deleted, the later contents of `NAME` keep their numbers, so that the next process finds the newest.
 
 Syncs may run in other threads while the event loop continues to write (`begin_sync`, `Sync.run`, `end_sync`). Only `Sync.run` may be
 called in another thread. It syncs many files at the same time, because each of them mostly waits for the disk.
@@ -118,9 +119,13 @@ class FileStorage:
         self._threads = _Threads(system, helpers)
         self._limit = descriptors - helpers - 3  # each of two syncs opens files, and so do `replace` and `list`
         self._files: OrderedDict[str, _File] = OrderedDict()
+        self._too_long: dict[
+            str, _File
+        ] = {}  # after a failed `_undo`: their tracked size must outlive their descriptor
         self._pins = self._gone = 0
         self._replacements: dict[str, str] = {}  # path -> the suffix of its newest content, until that is durable
         self._syncing: dict[str, str] = {}  # path -> the suffix of the content that a running sync covers
+        self._left: dict[str, list[str]] = {}  # a path that keeps its suffixes -> those of its older contents
         self._replaced = 0
         self._unsynced = Unsynced()
         self._running: list[Sync] = []
@@ -185,7 +190,7 @@ class FileStorage:
 
     def size(self, path: str) -> int:
         """Return the length in bytes, or 0 if the file does not exist."""
-        file = self._files.get(path)
+        file = self._files.get(path) or self._too_long.get(path)
         if file is not None:
             return file.size
         try:
@@ -215,13 +220,13 @@ class FileStorage:
             self._make_folder(path)
             write_file(self._system, f"{self._root}/{path}{suffix}", data)
         except OSError as error:
-            self._drop(path + suffix)
+            self._deleted(path + suffix)
             self._name_gone(path)
             raise _refusal(path, error) from error
         self._close(path)
         older = self._replacements.get(path)
         if older is not None and older != self._syncing.get(path):  # effects may wait for the sync of the older content
-            self._drop(path + older)
+            self._drop(path, older)
         self._replacements[path] = suffix
         self._unsynced.add_file(path)
         self._unsynced.add_name(path)
@@ -230,12 +235,16 @@ class FileStorage:
         """Delete a file, if it exists."""
         try:
             self._unlink(path)
+            for suffix in self._left.get(path, ()):
+                self._unlink(path + suffix)
             for suffixes in (self._syncing, self._replacements):
                 if path in suffixes:
                     self._unlink(path + suffixes[path])
                     del suffixes[path]
         except OSError as error:
             raise _refusal(path, error) from error
+        self._left.pop(path, None)
+        self._too_long.pop(path, None)
         self._close(path)
         self._unsynced.discard_file(path)
         self._name_gone(path)
@@ -254,6 +263,7 @@ class FileStorage:
         except OSError as error:
             raise _refusal(path, error) from error
         self._close(target)
+        self._too_long.pop(target, None)
         self._unsynced.discard_file(target)
         for old in moved:
             self._move(old, target + old[len(path) :])
@@ -333,7 +343,7 @@ class FileStorage:
                 if sync.succeeded:
                     self._put_in_place(path, suffix)
                 elif self._replacements.get(path) != suffix:
-                    self._drop(path + suffix)
+                    self._drop(path, suffix)
         if not sync.replaced:
             self._running.remove(sync)
         return not sync.replaced
@@ -348,16 +358,28 @@ class FileStorage:
         return f"{self._root}/{path}{self._replacements.get(path, '')}"
 
     def _put_in_place(self, path: str, suffix: str) -> None:
-        """Rename durable new content to its final name. If that fails, a later start does it."""
-        with contextlib.suppress(OSError):
-            self._system.rename(f"{self._root}/{path}{suffix}", f"{self._root}/{path}")
-            if self._replacements.get(path) == suffix:
-                del self._replacements[path]
+        """Rename durable new content to its final name. If that fails, or if older contents were left, a later start does it."""
+        newest = self._replacements.get(path) == suffix
+        if path not in self._left:
+            with contextlib.suppress(OSError):
+                self._system.rename(f"{self._root}/{path}{suffix}", f"{self._root}/{path}")
+                if newest:
+                    del self._replacements[path]
+                return
+        left = [older for older in self._left.get(path, ()) if not self._deleted(path + older)]
+        self._left[path] = left if newest else [*left, suffix]
 
-    def _drop(self, name: str) -> None:
-        """Delete content that was replaced before it was durable. If it stays, its smaller number shows that it is older."""
-        with contextlib.suppress(OSError):
+    def _drop(self, path: str, suffix: str) -> None:
+        """Delete content that was replaced before it was durable. If it may be durable, it is left until newer content is."""
+        if path in self._left or not self._deleted(path + suffix):
+            self._left.setdefault(path, []).append(suffix)
+
+    def _deleted(self, name: str) -> bool:
+        try:
             self._unlink(name)
+        except OSError:
+            return False
+        return True
 
     def _unlink(self, name: str) -> None:
         with contextlib.suppress(FileNotFoundError):
@@ -377,10 +399,14 @@ class FileStorage:
             self._files[new].path = new
         if old in self._replacements:
             self._replacements[new] = self._replacements.pop(old)
+        if old in self._too_long:
+            self._too_long[new] = self._too_long.pop(old)
+        if old in self._left:
+            self._left[new] = self._left.pop(old)
         syncing = self._syncing.pop(old, None)  # the running sync knows only the old path
         if syncing is not None and syncing != self._replacements.get(new):
-            self._put_in_place(new, syncing)
-        if self._unsynced.discard_file(old) or syncing is not None:
+            self._left.setdefault(new, []).append(syncing)  # nobody knows whether it is durable
+        if self._unsynced.discard_file(old) or self._running:  # a running sync no longer finds a file that is not open
             self._unsynced.add_file(new)
         self._unsynced.add_name(new)
 
@@ -400,6 +426,8 @@ class FileStorage:
                 self._unsynced.add_name(path)
             file = self._files[path] = _File(path, descriptor, system.size(descriptor))
             file.new = new
+            if path in self._too_long:
+                file.size, self._too_long[path] = self._too_long[path].size, file
         except OSError as error:
             raise _refusal(path, error) from error
         return file
@@ -427,12 +455,15 @@ class FileStorage:
 
     def _undo(self, file: _File) -> None:
         """Remove the bytes or the new file of a failed append. If that fails too, they are after the tracked size and never read."""
-        with contextlib.suppress(OSError, StorageError):
-            if file.new:
-                self.remove(file.path)
-            elif self._system.size(file.descriptor) > file.size:
+        try:
+            if self._system.size(file.descriptor) > file.size:
                 self._unsynced.add_file(file.path)  # or a power cut could bring the bytes back, even after a clean stop
                 self._system.ftruncate(file.descriptor, file.size)
+        except OSError:
+            self._too_long[file.path] = file
+        if file.new:
+            with contextlib.suppress(StorageError):
+                self.remove(file.path)
 
     def _make_folder(self, path: str) -> None:
         """Create the folder of a path, and its parents. The next sync covers their names."""

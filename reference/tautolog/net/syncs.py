@@ -73,8 +73,10 @@ class Syncs:
         error = done.exception()
         if error is None:
             self._end(series)
+        elif isinstance(error, (SyncFailed, InvariantBroken)):
+            self._failed(error)
         else:
-            self._failed(error if isinstance(error, SyncFailed) else InvariantBroken(f"a sync ended with {error!r}"))
+            self._failed(InvariantBroken(f"a sync ended with {error!r}"))
 
     def _end(self, series: Series) -> None:
         again = self.durability.end(series, self._release)

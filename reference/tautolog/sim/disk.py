@@ -20,7 +20,7 @@ Several syncs may run at the same time, and end in any order.
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from hashlib import sha256
 from typing import Final, Literal, TypeAlias
@@ -34,6 +34,7 @@ from tautolog.net.unsynced import SYNC_THREADS
 from tautolog.sim.disk_faults import ROOT, DiskFault, DiskFaults, path_of
 from tautolog.sim.file_system import FileSystem, Fsync
 from tautolog.sim.inodes import SECTOR, File, Folder, RandomNumbers, bytes_of
+from tautolog.sim.storage_checks import Covered, StorageChecks
 
 __all__ = ["ROOT", "SECTOR", "Event", "Operation", "RandomNumbers", "SimDisk", "Sync"]
 
@@ -55,15 +56,17 @@ class Sync:
 
     __slots__ = ("_began", "_disk", "_error", "_folder", "_waiting", "rounds", "shipped", "storage", "targets")
 
-    def __init__(self, disk: SimDisk, storage: shipped.FileStorage, sync: shipped.Sync, folder: str) -> None:
+    def __init__(self, disk: SimDisk, storage: shipped.FileStorage, folder: str, without: str | None) -> None:
         self.storage = storage
-        self.shipped = sync
+        self.shipped = sync = storage.begin_sync(folder, without=without)
         self.targets = len(sync.files) + len(sync.paths)
         self.rounds = max(1, -(-self.targets // SYNC_THREADS))
         """How many times the sync waits for the disk, because it has only some threads for all its files and folders."""
         self._disk = disk
         self._folder = folder
         self._began = disk.system.changes
+        if disk.checks:
+            disk.checks.running[self] = disk.checks.begin(folder, without)
         self._waiting: list[Fsync] | None = None
         self._error: Exception | None = None
 
@@ -89,6 +92,8 @@ class Sync:
             self._disk.system.finish(fsync)
         if self._error is not None:
             raise self._error
+        if self._disk.checks:
+            self._disk.check_durable(self._disk.checks.running.pop(self, ()), self._began)
         self._disk.tell("sync-end", self._folder)
 
 
@@ -112,6 +117,8 @@ class SimDisk:
         self.system.on_fsync = self._fsynced
         self.storage: shipped.FileStorage | None = None
         """The storage of the current process."""
+        self.checks: StorageChecks | None = None
+        """See `check_storage`."""
         self._replaced: dict[str, bool] = {}  # for each path that this process has written: whether with `replace`
         self._checking = False
 
@@ -122,7 +129,17 @@ class SimDisk:
         storage = self.storage or self.open()
         if self._replaced.setdefault(path, False):
             raise InvariantBroken(f"{path} was written by `replace`: nothing may be appended")
-        position = storage.append(path, data)
+        end = self.checks.length(path) if self.checks else 0
+        try:
+            position = storage.append(path, data)
+        except StorageError:
+            if self.checks:
+                self.checks.refused(path, end)
+            raise
+        if self.checks:
+            self.checks.agrees(path, "the position of an append", position, end)
+            self.checks.agrees(path, "the length after an append", end + len(data), self.checks.length(path))
+            self.checks.wrote(path)
         if not position:
             self.tell("create", path)
         return position
@@ -131,12 +148,19 @@ class SimDisk:
         """Up to `length` bytes from `position`; shorter only at the end of the file."""
         if self._checking or (self.storage is None and not self.system.faults):
             return bytes(self._file(path).content[position : position + length])
-        return (self.storage or self.open()).read(path, position, length)
+        data = (self.storage or self.open()).read(path, position, length)
+        if self.checks:
+            true = max(min(length, self.checks.length(path) - position), 0)
+            self.checks.agrees(path, "the length of a read", len(data), true)
+        return data
 
     def size(self, path: str) -> int:
         """The length in bytes; 0 for a file that does not exist."""
         if self.storage is not None and not self._checking:
-            return self.storage.size(path)
+            size = self.storage.size(path)
+            if self.checks:
+                self.checks.agrees(path, "the length", size, self.checks.length(path))
+            return size
         file = self._find(path)
         return 0 if file is None else len(file.content)
 
@@ -145,6 +169,8 @@ class SimDisk:
         storage, before = self.storage or self.open(), self.system.changes
         storage.truncate(path, length)
         if self.system.changes != before:
+            if self.checks:
+                self.checks.wrote(path)
             self.tell("truncate", path)
 
     def replace(self, path: str, data: Buffer) -> None:
@@ -154,6 +180,7 @@ class SimDisk:
             raise InvariantBroken(f"{path} was appended to: it may not be replaced")
         storage.replace(path, data)
         self._replaced[path] = True
+        self._moved(path)
         self.tell("replace", path)
 
     def remove(self, path: str) -> None:
@@ -162,6 +189,7 @@ class SimDisk:
         storage.remove(path)
         self._replaced.pop(path, None)
         if self.system.changes != before:
+            self._moved(path)
             self.tell("remove", path)
 
     def rename(self, path: str, target: str) -> None:
@@ -171,6 +199,8 @@ class SimDisk:
         (self.storage or self.open()).rename(path, target)
         for old in [name for name in self._replaced if name == path or name.startswith(f"{path}/")]:
             self._replaced[target + old[len(path) :]] = self._replaced.pop(old)
+        self._moved(path)
+        self._moved(target)
         self.tell("rename", target)
 
     def list(self, folder: str) -> list[str]:
@@ -182,10 +212,15 @@ class SimDisk:
     def mark_dirty(self, path: str) -> None:
         """Let the next sync cover this file, its bytes and its name, although an earlier process wrote them."""
         (self.storage or self.open()).mark_dirty(path)
+        if self.checks:
+            self.checks.wrote(path)
 
     def sync_all(self) -> None:
         """Make all writes of this process durable. Raises `SyncFailed`."""
+        began = self.system.changes
+        covered = self.checks.begin_all() if self.checks else []
         (self.storage or self.open()).sync_all()
+        self.check_durable(covered, began)
 
     # the server's calls
 
@@ -200,20 +235,19 @@ class SimDisk:
     @property
     def dirty(self) -> bool:
         """Whether this process has written anything that no sync has begun to cover."""
-        return self.storage is not None and self.storage.dirty
+        return self.storage is not None and (self.storage.dirty or self._not_dirty("", None))
 
     def dirty_in(self, folder: str) -> bool:
         """The same for one top-level folder."""
-        return self.storage is not None and self.storage.dirty_in(folder)
+        return self.storage is not None and (self.storage.dirty_in(folder) or self._not_dirty(folder, None))
 
     def dirty_outside(self, folder: str) -> bool:
         """The same for everything except one top-level folder."""
-        return self.storage is not None and self.storage.dirty_outside(folder)
+        return self.storage is not None and (self.storage.dirty_outside(folder) or self._not_dirty("", folder))
 
     def begin_sync(self, folder: str = "", *, without: str | None = None) -> Sync:
         """Begin a sync of all writes until now, of one top-level folder, or of all `without` one."""
-        storage = self.storage or self.open()
-        sync = Sync(self, storage, storage.begin_sync(folder, without=without), folder)
+        sync = Sync(self, self.storage or self.open(), folder, without)
         self.tell("sync-begin", folder)
         return sync
 
@@ -230,6 +264,8 @@ class SimDisk:
             storage.close()
         self.system.end_process()
         self._replaced.clear()
+        if self.checks:
+            self.checks.forget()
 
     # faults
 
@@ -296,6 +332,15 @@ class SimDisk:
 
     # for checks: they look at the files themselves, so they do not depend on the storage's memory, and do not change it
 
+    def check_storage(self) -> None:
+        """From now on, raise `BrokenInvariant` if the storage breaks a guarantee. Each process must start as a broker does."""
+        self.checks = StorageChecks(self.system, self._node)
+
+    def check_durable(self, covered: Sequence[Covered], last: int) -> None:
+        """Check a sync that has succeeded. After a failed one the process ends, and bit rot can spoil a replacement."""
+        if self.checks and not self.damaged and not self.lost_a_sync:
+            self.checks.end(covered, last)
+
     @contextmanager
     def without_faults(self) -> Iterator[None]:
         """Let a check read the disk without an effect on the run: it leaves the faults and the descriptors to the broker."""
@@ -354,6 +399,15 @@ class SimDisk:
         for observer in self.observers:
             observer(event, path)
 
+    def _moved(self, path: str) -> None:
+        if self.checks:
+            self.checks.moved(path)
+
+    def _not_dirty(self, folder: str, without: str | None) -> Literal[False]:
+        if self.checks:
+            self.checks.is_clean(folder, without)
+        return False
+
     def _fsynced(self, node: File | Folder) -> None:
         if self.observers and (path := path_of(node)) not in OWN:
             self.tell("fsync", path)
@@ -380,9 +434,12 @@ class SimDisk:
             else:
                 yield path, node
 
-    def _find(self, path: str, *, durable: bool = False) -> File | None:
+    def _node(self, path: str, *, durable: bool = False) -> File | Folder | None:
         folder, _, name = path.rpartition("/")
-        node = self._entries(folder, name, durable=durable).get(name)
+        return self._entries(folder, name, durable=durable).get(name)
+
+    def _find(self, path: str, *, durable: bool = False) -> File | None:
+        node = self._node(path, durable=durable)
         return node if isinstance(node, File) else None
 
     def _file(self, path: str) -> File:

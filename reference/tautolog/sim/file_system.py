@@ -58,6 +58,7 @@ class FileSystem:
         self.most_descriptors = 1024
         self.short_every = 0
         """One of this many reads and writes moves only half of its bytes. 0 means none."""
+        self.refused_truncations = 0
         self.changes = 0
         """The number of the latest change."""
         self.sync_began: int | None = None
@@ -65,6 +66,7 @@ class FileSystem:
         self.waiting: list[Fsync] | None = None
         """If this is a list, `fsync` only adds to it. The caller then lets time pass, and calls `finish`."""
         self.on_fsync: Callable[[File | Folder], None] = lambda _node: None
+        self.on_rename: Callable[[File | Folder], None] = lambda _node: None
         self.dropped: dict[File, None] = {}
         """The files in which readers see bytes that a failed `fsync` has dropped."""
         self._chance = chance
@@ -132,7 +134,9 @@ class FileSystem:
     def ftruncate(self, descriptor: int, length: int, /) -> None:
         """Cut a file."""
         file = self._file(descriptor)
-        self._check("truncate", file)
+        if self.faults and (fault := self.faults.take("truncate", file)):
+            self.refused_truncations += 1
+            raise _error(fault.number)
         self._change(file, length, None)
 
     def fsync(self, descriptor: int, /) -> None:
@@ -190,6 +194,7 @@ class FileSystem:
         if target.startswith(f"{path}/"):
             raise _error(errno.EINVAL)
         self._check("rename", node)
+        self.on_rename(node)
         if isinstance(old, File):
             self.used -= len(old.content)
         self._move(node, (folder, name))

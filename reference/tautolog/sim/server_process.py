@@ -13,13 +13,16 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from tautolog.core.ports import StorageError, SyncFailed
-from tautolog.net.directory import Refused, claim, joined, kept_data, stopped_cleanly
+from tautolog.net.directory import LAST_RUN, MARKER, Refused, claim, joined, kept_data, stopped_cleanly
 from tautolog.net.node import Fsync, Say
 from tautolog.net.server import DiskTooSlow, Endpoint, Server
 from tautolog.sim.disk import ROOT, SimDisk
+from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.inodes import File
 from tautolog.sim.machine import Machine
 from tautolog.sim.process import NodeFailed, Process, State
 from tautolog.sim.scheduler import MILLISECOND
+from tautolog.sim.steps import BrokenInvariant
 
 RESTART_MS: Final = 1000
 """The delay before the restart of a process that ended because of its disk."""
@@ -53,9 +56,12 @@ class ServerProcess(Process):
         """Changes each listener of each run, for example with `tautolog.sim.listeners.as_configured`."""
         self._make = make
         self._limits = self.site.choices.stream(f"disk/{self.host}/limits")
+        self._complete_in: str | None = None  # the boot in which the cluster last knew this broker's data
+        self._stopped_cleanly = False
         self._joined_run = 0
         self._stopping = False
         self._start_again = False
+        self.disk.check_storage()
 
     @property
     def disk(self) -> SimDisk:
@@ -96,10 +102,8 @@ class ServerProcess(Process):
         try:
             self._open_directory()
         except Refused as refusal:
-            if not isinstance(
-                refusal.__context__, OSError
-            ):  # only a fault of the disk may keep a broker from its own data
-                raise
+            if not isinstance(refusal.__context__, OSError):
+                raise  # only a fault of the disk may keep a broker from its own data
             self.report("error", str(refusal))
             return StorageError(str(refusal))
         self.node = self._make(self.disk, self)
@@ -110,6 +114,7 @@ class ServerProcess(Process):
         error = await server.run(self._joined)
         if error is None:
             stopped_cleanly(ROOT, self.disk.system)
+            self._stopped_cleanly = self._complete_in == self.disk.system.boot_id()
         return error
 
     def _open_directory(self) -> None:
@@ -120,9 +125,25 @@ class ServerProcess(Process):
         claim(ROOT, system=disk.system)
         disk.open(self._limits.pick(DESCRIPTORS))
         self.kept_data = kept_data(ROOT, disk.system)
+        self._check_start()
+
+    def _check_start(self) -> None:
+        """The records of the start are durable before the first write, and they do not hide a power cut."""
+        system = self.disk.system
+        for name in (MARKER, LAST_RUN):
+            file = system.find(f"{ROOT}/{name}")
+            if file is not system.find(f"{ROOT}/{name}", durable=True) or not isinstance(file, File) or file.pending:
+                raise BrokenInvariant(0, f"the broker starts, but {name} is not durable", Guarantee.DURABLE)
+        if self._complete_in != system.boot_id():
+            self._complete_in = system.boot_id() if self._stopped_cleanly else None
+        self._stopped_cleanly = False
+        if self.kept_data and self._complete_in is None:
+            text = "the broker says that it has all its data, but it may have lost some in a power cut"
+            raise BrokenInvariant(0, text, Guarantee.RECORDS_SURVIVE)
 
     def _joined(self) -> None:
         self._joined_run = self.runs
+        self._complete_in = self.disk.system.boot_id()
         joined(ROOT, self.disk.system)
 
     def _end(self) -> list[Any]:

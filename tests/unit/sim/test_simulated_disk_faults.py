@@ -83,6 +83,16 @@ class TestSync:
         disk.power_cut()
         assert list(disk.durable_files("")) == [f"{ends}/x"]
 
+    def test_covers_a_closed_file_whose_folder_is_renamed_during_another_sync(self):
+        disk = SimDisk()
+        disk.open(descriptors=8)
+        for name in range(12):
+            disk.append(f"a/{name}", b"1")
+        disk.begin_sync()
+        disk.rename("a", "b")
+        disk.sync_all()
+        assert disk.durable_files("") == {f"b/{name}": b"1" for name in range(12)}
+
     def test_covers_files_of_an_earlier_process_only_if_marked(self):
         disk = SimDisk()
         disk.append("a/x", b"1")
@@ -283,6 +293,44 @@ class TestErrors:
                 call(disk)
             assert disk.digest() == before
         call(disk)
+
+    def test_bytes_of_a_failed_append_stay_hidden_when_the_file_is_opened_again(self):
+        disk = SimDisk()
+        disk.open(descriptors=8)
+        disk.append("a", b"12")
+        disk.fail("append")
+        disk.fail("truncate")
+        with pytest.raises(StorageError):
+            disk.append("a", b"failed")
+        for other in range(12):
+            disk.append(f"other/{other}", b"x")
+        assert (disk.size("a"), disk.append("a", b"3"), content(disk, "a")) == (2, 2, b"123")
+
+    def test_bytes_of_a_failed_append_do_not_return_after_a_sync(self):
+        def write(disk):
+            disk.append("a", b"12")
+            disk.sync_all()
+            disk.fail("append")
+            with pytest.raises(StorageError):
+                disk.append("a", b"failed")
+            disk.sync_all()
+
+        assert outcomes(write, tries=60).keys() == {b"12"}
+
+    @pytest.mark.parametrize("operation", ["remove", "rename"])
+    def test_old_content_that_cannot_be_removed_or_renamed_does_not_return(self, operation):
+        def write(disk):
+            disk.fail(operation)
+            disk.replace("a", b"dropped")
+            disk.replace("a", b"old")
+            disk.sync_all()
+            disk.replace("a", b"synced")
+            disk.fail(operation, times=2)
+            disk.sync_all()
+            disk.replace("a", b"not synced")
+            disk.heal()
+
+        assert outcomes(write, tries=60).keys() == {b"synced", b"not synced"}
 
     def test_can_start_after_some_calls(self):
         disk = SimDisk()

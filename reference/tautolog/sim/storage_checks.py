@@ -1,0 +1,137 @@
+"""Checks that the shipped storage keeps its guarantees, by comparing its calls with the simulated files below it.
+
+A missing `fsync` does harm only if the power fails soon after it, and few runs have that luck. These checks fail at once, in each run:
+
+- An append lands at the end of its file, and a read or a size agrees with the length of the file.
+- The storage says that it is dirty as long as it has writes that no sync has begun to cover.
+- After a sync, the bytes and the names of all writes before its start are durable.
+- A file is renamed only after its bytes are durable. This is also a rule for the core, and for the files of the data directory.
+
+They keep their own list of the writes, because that of the storage is what they check.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple, NoReturn, Protocol
+
+from tautolog.sim.disk_faults import ROOT, path_of
+from tautolog.sim.file_system import FileSystem
+from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.inodes import File, Folder
+from tautolog.sim.steps import BrokenInvariant
+
+
+class Find(Protocol):
+    """Looks at the files without the storage."""
+
+    def __call__(self, path: str, *, durable: bool = False) -> File | Folder | None:
+        """What a reader finds at a path of the core, or what is `durable` there."""
+
+
+class Covered(NamedTuple):
+    """A path that a sync must make durable, with its file (None after a removal) and its folder at the start of that sync."""
+
+    path: str
+    node: File | Folder | None
+    folder: File | Folder | None
+
+
+class StorageChecks:
+    """The checks of one disk."""
+
+    def __init__(self, system: FileSystem, find: Find) -> None:
+        self._system = system
+        self._find = find
+        self._written: dict[str, dict[str, None]] = {}  # by top-level folder: the paths that no sync has begun to cover
+        self._named: dict[str, File] = {}  # files whose names are durable, so that most calls need no search
+        self._too_long: dict[File | Folder | None, None] = {}
+        self.running: dict[object, Sequence[Covered]] = {}
+        """What each running sync covers."""
+        system.on_rename = self._renaming
+
+    def forget(self) -> None:
+        """The process has ended. The next one need not sync its writes."""
+        self._written.clear()
+        self._too_long.clear()
+        self.running.clear()
+        self._named.clear()
+
+    def length(self, path: str) -> int:
+        """The true length of a file."""
+        file = self._named.get(path) or self._find(path)
+        return len(file.content) if isinstance(file, File) else 0
+
+    def agrees(self, path: str, what: str, said: int, true: int) -> None:
+        """Check a number of bytes that the storage has returned."""
+        if said != true and self._find(path) not in self._too_long:
+            raise BrokenInvariant(
+                0, f"{path}: {what} is {said} in the storage, but {true} on the disk", Guarantee.READS
+            )
+
+    def refused(self, path: str, before: int) -> None:
+        """An append has failed. If the truncation after it has failed, too, only the storage knows the length of this file."""
+        if self.length(path) > before and self._system.refused_truncations:
+            self._too_long[self._find(path)] = None
+
+    def wrote(self, path: str) -> None:
+        """The bytes of a file have changed."""
+        top, slash, _ = path.partition("/")
+        self._written.setdefault(top if slash else "", {})[path] = None
+
+    def moved(self, path: str) -> None:
+        """A path has another file or folder, or none."""
+        self.wrote(path)
+        if self._named.pop(path, None) is None and "/" not in path:
+            self._named.clear()
+
+    def is_clean(self, folder: str = "", without: str | None = None) -> None:
+        """The storage says that these top-level folders need no sync."""
+        for top, paths in self._written.items():
+            if top != without and folder in {"", top}:
+                _fail(f"{next(iter(paths))} was written, but the storage says that it needs no sync")
+
+    def begin(self, folder: str = "", without: str | None = None) -> list[Covered]:
+        """A sync of these top-level folders begins. Return what it must cover."""
+        tops = [top for top in self._written if top != without and folder in {"", top}]
+        return [self._now(path) for top in tops for path in self._written.pop(top)]
+
+    def begin_all(self) -> list[Covered]:
+        """The same for `sync_all`, which also does the work of the running syncs."""
+        covered = [one for sync in self.running.values() for one in sync]
+        self.running.clear()
+        return covered + self.begin()
+
+    def end(self, covered: Sequence[Covered], last: int) -> None:
+        """A sync has succeeded. It began after the change with the number `last`."""
+        for one in covered:
+            path, node, _ = one
+            if self._now(path) != one or (node is None and self._written_again(path)):
+                continue  # it was replaced, renamed or removed meanwhile, and the next sync covers that
+            if isinstance(node, File) and node.pending and node.pending[0][0] <= last:
+                _fail(f"a sync has ended, but the bytes of {path} are not durable")
+            if path not in self._named:
+                if self._written_again(path.partition("/")[0]):
+                    continue  # its folder was renamed meanwhile, and back
+                if self._find(path, durable=True) is not node:
+                    _fail(f"a sync has ended, but the {'removal' if node is None else 'name'} of {path} is not durable")
+                if isinstance(node, File):
+                    self._named[path] = node
+
+    def _now(self, path: str) -> Covered:
+        file = self._named.get(path)
+        if file is not None:
+            return Covered(path, file, file.folder)
+        folder = self._system.find(f"{ROOT}/{path.rpartition('/')[0]}")
+        return Covered(path, self._find(path), folder)
+
+    def _written_again(self, path: str) -> bool:
+        return any(path in paths for paths in self._written.values())
+
+    def _renaming(self, node: File | Folder) -> None:
+        if isinstance(node, File) and node.pending:
+            _fail(f"{path_of(node)} is renamed before its bytes are durable")
+
+
+def _fail(text: str) -> NoReturn:
+    raise BrokenInvariant(0, text, Guarantee.DURABLE)
