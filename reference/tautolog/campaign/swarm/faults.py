@@ -26,7 +26,7 @@ _SILENCES: Final = ("pause", "isolate")
 _LINKS: Final = ("cut", "cut-one-way", "clog", "stall", "reset", "latency", "loss", "slow-link")
 _DISK: Final = (
     "disk-full", "disk-slow", "disk-stall", "write-error", "read-error", "sync-error", "truncate-error", "remove-error",
-    "rename-error",
+    "rename-error", "bit-rot-on-read",
 )  # fmt: skip
 _CLOCK: Final = ("clock-drift", "clock-forward", "clock-back")
 
