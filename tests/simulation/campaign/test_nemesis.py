@@ -134,3 +134,17 @@ def test_lasting_isolation_also_cuts_off_later_clients(scene):
     assert link.cut
     nemesis.heal()
     assert not link.cut
+
+
+@pytest.mark.parametrize("crashes", [False, True])
+def test_two_voters_elect_a_leader_after_it_has_appended_its_own_removal(crashes):
+    with World(Seeded(1)) as world:
+        cluster = Cluster(world, 2)
+        cluster.start()
+        (leader,) = [broker for broker in cluster.brokers if broker.node.quorum.leader is not None]
+        (other,) = [broker for broker in cluster.brokers if broker is not leader]
+        plan = [Fault(0, "isolate", (leader.name,), 8000), Fault(0, "remove-voter", (leader.name,))]
+        plan += [Fault(0, "kill", (leader.name,), 100, delay_us=1_000_000)] * crashes
+        Nemesis(world, Recorder(lambda: world.now_ns), plan)
+        assert world.run_for(30_000, lambda: other.node.quorum.leader is not None)
+        assert other.node.quorum.voters.ids == [other.node.node_id]

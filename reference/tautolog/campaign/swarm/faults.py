@@ -69,6 +69,14 @@ _REPLICATION: Final = (
     Moment("broker-fenced", 0, ("@peer", "@other")),
     Moment("truncation", 0, ("@leader",)),
 )
+_CAUSES: Final = {
+    "@controller": ("candidate", "vote", "controller-elected", "controller-active"),
+    "@leader": ("leader-elected", "leader-followed", "truncation", "segment-truncated", "started", "recovering"),
+    "@follower": ("isr-grows", "broker-fenced", "metadata-appended", "metadata-snapshot", "broker-registration"),
+    "@coordinator": ("loading", "stopping"),
+    "clients": ("join-group", "sync-group", "init-producer-id"),
+}
+"""The processes whose restart causes an event or a request that does not come by itself."""
 _CLASSIC: Final = ("join-group", "sync-group", "offset-commit")
 _TRANSACTIONAL: Final = ("init-producer-id", "add-partitions-to-txn", "produce", "end-txn", "write-txn-markers")
 _REQUESTS: Final = {
@@ -237,6 +245,15 @@ class _Drawing:
     def _broker(self) -> str:
         return self._stream.pick([self._stream.pick(self._brokers), "@controller", "@leader", "@coordinator"])
 
+    def _cause(self, trigger: Fault) -> Iterator[Fault]:
+        """Restart what makes the event of a trigger happen. Sometimes another scene has to do that."""
+        stream, event = self._stream, trigger.on.rpartition(":")[2]
+        for cause, events in _CAUSES.items():
+            if event in events and stream.below(4):
+                kind = "stop" if event == "stopping" else stream.pick(["kill", *self._ends])
+                for target in self._subset(self._clients) if cause == "clients" else [cause]:
+                    yield Fault(trigger.at_ms, kind, (target,), stream.between(1, self._timeout_ms // 2))
+
     # scenes for any number of brokers
 
     def _background(self) -> Iterator[Fault]:
@@ -254,6 +271,7 @@ class _Drawing:
         stream = self._stream
         moment = stream.pick(stream.pick(self._moments))
         trigger, roles = self._trigger(at_ms, moment), ("@node", "@node", *moment.roles)
+        yield from self._cause(trigger)
         for number in range(stream.pick([1, 1, 2, 3])):
             delay_us = self._later_us() if number and stream.below(2) else self._soon_us()
             layer = stream.below(5)
@@ -307,6 +325,7 @@ class _Drawing:
         stream = self._stream
         trigger = self._trigger(at_ms, Moment(f"sent:{stream.pick(self._requests)}", 3))
         pair = stream.pick([("@peer", "@node"), ("@peer", "@node"), ("@node", "@peer")])
+        yield from self._cause(trigger)
         yield attrs.evolve(self._fault(trigger, "stall", *pair, for_ms=self._long_ms()), amount=1)
         if not stream.below(3):
             yield self._fault(trigger, "kill", "@peer", for_ms=stream.between(1, 100), delay_us=self._later_us())
@@ -351,6 +370,7 @@ class _Drawing:
             ]
         )
         trigger, delay_us = self._trigger(at_ms, moment), self._later_us()
+        yield from self._cause(trigger)
         cut_ms = delay_us // 1000 + self._length_ms()
         yield self._fault(trigger, "cut", "@node", stream.pick(followers), for_ms=cut_ms)
         yield self._fault(trigger, stream.pick(self._outages), "@node", delay_us=delay_us)
@@ -411,8 +431,7 @@ class _Drawing:
         if stream.below(3):
             others = stream.pick(["@brokers", stream.pick(self._brokers)])
             yield self._fault(trigger, "cut", controller, others, for_ms=self._long_ms(), delay_us=self._soon_us())
-        for _ in range(stream.between(1, 3)):
-            voter = stream.pick([controller, *self._brokers])
+        for voter in self._subset([controller, *self._brokers], 400_000):
             yield self._fault(trigger, "remove-voter", voter, delay_us=self._soon_us())
             yield self._fault(trigger, "add-voter", voter, delay_us=1000 * self._length_ms())
 

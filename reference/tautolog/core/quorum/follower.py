@@ -81,7 +81,7 @@ class Follower:
         """The leader has answered: restart the fetch timeout."""
         if self._timer is not None:
             self._timer.cancel()
-        if self._member.is_voter:
+        if self._member.may_campaign:
             timing = self._member.timing
             if delay_ms is None and self.leader_id == NOBODY:
                 delay_ms = timing.election_timeout_ms + self._member.chance_ms(timing.election_timeout_ms)

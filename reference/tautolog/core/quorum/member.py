@@ -127,6 +127,19 @@ class Member(ABC):
             return self.node_id in self.voters
         return self.voters.has(self.node_id, self.directory_id)
 
+    @property
+    def may_campaign(self) -> bool:
+        """Whether this node is a voter, or does not know yet that its removal is committed.
+
+        The leader of two voters may crash after it has appended its own removal. The other voter still needs its vote, and does not
+        get it, because its log is shorter. So only the removed node can be elected (Ongaro's dissertation on Raft, section 4.2.2).
+        """
+        if self.is_voter:
+            return True
+        history = self.log.voters
+        pending = history.latest_offset >= self.high_watermark
+        return pending and history.at(history.latest_offset).has(self.node_id, self.directory_id)
+
     def others(self) -> list[int]:
         """The node ids of all other voters."""
         return [node_id for node_id in self.voters.ids if node_id != self.node_id]

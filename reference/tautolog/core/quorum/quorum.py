@@ -142,7 +142,9 @@ class Quorum(Member):
 
     def end_epoch(self) -> None:
         """If this node is the leader, another voter should replace it immediately."""
-        if isinstance(self.role, Leader) and len(self.voters) > 1:
+        if Protection.QUORUM_REMOVED_LEADER_NOT_COUNTED in self.without and len(self.voters) == 1:
+            return  # it takes itself for that voter
+        if isinstance(self.role, Leader) and self.others():
             self.role.end_epoch()
             self.resign()
 
@@ -204,7 +206,7 @@ class Quorum(Member):
 
     def start_election(self) -> None:
         """Stop following the leader, grant pre-votes from now on, and ask the other voters for theirs."""
-        if not self.is_voter:
+        if not self.may_campaign:
             return
         self._attempts += 1
         if self._attempts > 1:
