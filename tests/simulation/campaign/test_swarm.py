@@ -56,6 +56,14 @@ def test_command_of_a_result_repeats_it_in_a_process_with_another_hash_seed(tmp_
     assert [entry["digest"] for entry in json.loads(done.stdout)["seeds"]] == [result.digest]
 
 
+@pytest.mark.nightly
+def test_checks_do_not_take_a_switch_for_its_bug():
+    """A single broker has no follower, so it does not need this protection."""
+    for seed in [seed for seed in range(400) if draw_mix(Seeded(seed)).brokers == 1]:
+        result = run_seed(seed, SWARM, without=["KIP_279_EPOCH_LOOKUP"])
+        assert not result.outcome, f"{result.verdict.reason}; {result.replay}"
+
+
 def test_given_fsync_replaces_the_choice_of_each_seed():
     for fsync in Fsync:
         assert {draw_mix(Seeded(seed), fsync).fsync for seed in range(50)} == {fsync}

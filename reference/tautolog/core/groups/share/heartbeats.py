@@ -100,12 +100,16 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
             raise Refused(ErrorCode.INVALID_REQUEST, f"Invalid heartbeat: {wrong}.")
         self._check_coordinator(body.group_id)
 
+    def new_group(self, group_id: str) -> ShareGroup:
+        """A group without members. It is not yet in the coordinator's table."""
+        return ShareGroup(group_id, self._runtime.without)
+
     def _group(self, group_id: str, *, create: bool) -> ShareGroup:
         group = self._groups.get(group_id)
         if isinstance(group, ShareGroup):
             return group
         if group is None and create:
-            return ShareGroup(group_id, self._runtime.without)
+            return self.new_group(group_id)
         raise Refused(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} is not a share group.")
 
     def _beat(

@@ -152,7 +152,7 @@ class ShareOffsets:
         """Set start offsets. The group is created if it does not exist."""
         group = self.find_empty(group_id)
         if group is ErrorCode.GROUP_ID_NOT_FOUND and group_id not in self._groups:
-            group = ShareGroup(group_id)
+            group = self._heartbeats.new_group(group_id)
         if not isinstance(group, ShareGroup):
             return group
         if self._states.deletes(group_id):
