@@ -319,7 +319,8 @@ class Run:
     def _quiet_phase(self) -> None:
         began_ns = self.world.now_ns
         if isinstance(self.participants, Swarm):
-            waiting = SwarmEnding(self.participants, self.nemesis).run()
+            look = partial(self._check_cluster, [check.before_restart for check in self._checks])
+            waiting = SwarmEnding(self.participants, self.nemesis).run(look)
         else:
             waiting = Ending(self.participants, self.nemesis, committed_only=self.profile.transactions).run()
         if not waiting:

@@ -7,7 +7,7 @@ from collections import OrderedDict
 import attrs
 import pytest
 
-from support.injected_bugs.loading import BUGS
+from support.injected_bugs.loading import BUGS, QUICK
 from tautolog.campaign.checks import loading
 from tautolog.campaign.checks.loading.comparison import Comparison, Rules
 from tautolog.campaign.checks.loading.sampling import Candidate, Sampler
@@ -41,7 +41,8 @@ def failure(result):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "bug", [pytest.param(bug, id=name, marks=pytest.mark.nightly if bug.slow else ()) for name, bug in BUGS.items()]
+    "bug",
+    [pytest.param(bug, id=name, marks=() if name in QUICK else pytest.mark.nightly) for name, bug in BUGS.items()],
 )
 def test_lost_state_is_found_and_named(monkeypatch, bug):
     bug.inject(monkeypatch)

@@ -35,7 +35,6 @@ class Edit(NamedTuple):
     new: str
     profile: str
     message: str
-    slow: bool = False
 
     def inject(self, monkeypatch: pytest.MonkeyPatch) -> None:
         before = inspect.getsource(self.function)
@@ -155,3 +154,21 @@ BUGS = {
         "after a power cut, the metadata log",
     ),
 }
+
+QUICK = (
+    "classic_group_forgets_its_generation",
+    "loaded_classic_members_have_no_session",
+    "target_assignment_is_not_written",
+    "loaded_streams_group_knows_no_topics",
+    "expiry_of_offsets_is_never_started",
+    "transaction_forgets_its_start",
+    "markers_are_not_sent_after_a_load",
+    "share_state_loses_its_batches",
+    "deliveries_of_freed_records_are_not_stored",
+    "snapshot_lacks_the_producer_ids",
+    "start_forgets_the_voters_of_a_snapshot",
+    "vote_is_not_read",
+    "leader_epochs_are_not_written",
+    "segments_are_removed_before_the_new_start_is_durable",
+)
+"""The bugs that the first seconds of a run show. The others are tested each night."""

@@ -21,5 +21,8 @@ class Check:
     def look(self, running: Running) -> None:
         """Look at the cluster. Called between steps, every 100 simulated milliseconds."""
 
+    def before_restart(self, running: Running) -> None:
+        """Look at the cluster before all brokers start again at the end of a run, while they still have the state of the workload."""
+
     def finish(self, running: Running) -> None:
         """Look at the cluster at the end of a run, when all brokers run and no work is left."""

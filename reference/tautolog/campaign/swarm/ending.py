@@ -97,11 +97,12 @@ class SwarmEnding(Ending):
         process.start()
         return process
 
-    def run(self) -> list[str]:
+    def run(self, before_restart: Callable[[], None] = lambda: None) -> list[str]:
         """End the faults and wait. Return what has not finished."""
         try:
             self._finish_work()
             offsets = self._offsets()
+            before_restart()
             self._restart()
             for turn in range(max(len(state.replicas) for _, state in self._partitions())):
                 self._lead(turn)

@@ -18,7 +18,6 @@ import attrs
 _ABSENT: Final = object()
 _SHORT: Final = reprlib.Repr()
 _SHORT.maxstring = _SHORT.maxother = 300
-_SHORT.maxlist = _SHORT.maxtuple = _SHORT.maxdict = _SHORT.maxset = _SHORT.maxfrozenset = 12
 
 
 class Difference(NamedTuple):
@@ -152,6 +151,8 @@ def _shown(value: object) -> str:
         return value.name
     if isinstance(value, bytes) and len(value) == 16:
         return value.hex()
+    if isinstance(value, set | frozenset):
+        return f"{{{', '.join(sorted(map(_shown, value))[:12])}}}"
     if isinstance(value, tuple):
         return f"({', '.join(map(_shown, value[:12]))})"
     if isinstance(value, dict):

@@ -56,7 +56,7 @@ from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.steps import BrokenInvariant
 
-_COST_PER_LOOK: Final = 300
+_COST_PER_LOOK: Final = 700
 
 
 def _rebalancing(live: ClassicGroup, loaded: ClassicGroup) -> Collection[str]:
@@ -185,6 +185,11 @@ class CoordinatorsLoad(Check):
     def look(self, running: Running) -> None:
         """See `Check.look`."""
         self._sampler.look(self._candidates(running))
+
+    def before_restart(self, running: Running) -> None:
+        """Load each coordinator."""
+        for candidate in self._candidates(running):
+            candidate.check()
 
     def finish(self, running: Running) -> None:
         """Load each coordinator once more. Now the journal reads the live logs itself, although this fills their caches."""

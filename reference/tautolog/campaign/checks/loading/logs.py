@@ -27,6 +27,7 @@ from tautolog.campaign.checks.loading.sampling import Candidate, Sampler
 from tautolog.core.broker import Broker
 from tautolog.core.log import checkpoint
 from tautolog.core.log.log import Log
+from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.partition.partition import Partition
 from tautolog.core.timers import Action
 from tautolog.sim.disk import SimDisk
@@ -65,11 +66,19 @@ class LogsLoad(Check):
         """See `Check.look`."""
         self._sampler.look(self._candidates(running))
 
-    def finish(self, running: Running) -> None:
-        """Compare the replicas with each other, and recover one replica of each partition."""
+    def before_restart(self, running: Running) -> None:
+        """Recover one replica of each partition, and compare it with the others."""
         for broker, disk, partition in _settled(running):
             if partition.leads:
                 self._check_replicas(broker, partition, running)
+                self._check_recovery(broker, disk, partition)
+
+    def finish(self, running: Running) -> None:
+        """Compare the replicas again, and the lookups in the topics of the workload."""
+        for broker, disk, partition in _settled(running):
+            if partition.leads:
+                self._check_replicas(broker, partition, running)
+            if partition.leads and partition.topic not in INTERNAL:
                 _check_lookups(broker, disk, partition.log, self._check_recovery(broker, disk, partition))
 
     def _candidates(self, running: Running) -> Iterator[Candidate]:

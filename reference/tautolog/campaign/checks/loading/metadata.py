@@ -61,24 +61,29 @@ class MetadataLoads(Check):
                     self._compare(broker, "the vote", broker.quorum.election, saved, "in its file")
         self._sampler.look(self._candidates(running))
 
-    def finish(self, running: Running) -> None:
-        """See `Check.finish`."""
+    def before_restart(self, running: Running) -> None:
+        """Check what each node has in memory. The restart itself then loads each disk."""
         for broker, disk in running:
             if _at_rest(broker):
-                self._check_copies(broker, running)
-                self._check_effects(broker, twin_of(broker, disk))
-        for broker, disk in running[:1]:  # the others have the same image
+                self._check_memory(broker, disk, running)
+        for broker, _ in running[:1]:  # the others have the same image
             self._check_snapshot(broker)
-            if _at_rest(broker) and not disk.damaged:
-                self._check_start(broker, disk)
+
+    def finish(self, running: Running) -> None:
+        """See `Check.finish`."""
+        for broker, _ in running:
+            if _at_rest(broker):
+                self._check_copies(broker, running)
 
     def _candidates(self, running: Running) -> Iterator[Candidate]:
         for broker, disk in running:
             if not _at_rest(broker):
                 continue
             offset = broker.metadata.end_offset
+            configs = [*broker.image.configs.values(), *(topic.configs for topic in broker.image.topics.values())]
+            shape = broker.image, [list(one.items()) for one in configs]
             yield Candidate(
-                (broker.node_id, "copies"), offset, broker.image, partial(self._check_memory, broker, disk, running)
+                (broker.node_id, "copies"), offset, shape, partial(self._check_memory, broker, disk, running)
             )
             if broker.quorum.leader is not None:
                 yield Candidate("snapshot", offset, None, partial(self._check_snapshot, broker))

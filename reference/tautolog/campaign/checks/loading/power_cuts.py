@@ -103,7 +103,8 @@ class PowerCutsAreSurvived(Check):
         what = f"after a power cut, {name_of(live)}"
 
         def report(level: str, text: str) -> None:
-            if level == "error":
+            # A warning may say that unsynced records are removed. But all files that a checkpoint refers to were synced before it.
+            if level == "error" or (level == "warning" and not text.endswith(("removed", "later segments"))):
                 raise BrokenInvariant(broker.node_id, f"{what} reports: {text}", Guarantee.DURABLE)
 
         loaded = recovered(broker, live, copy, what, report)
