@@ -43,7 +43,7 @@ _HANDLED: Final = {key: HANDLED + name for key, name in _APIS.items()}
 _OF_DISKS: Final = {
     # name: the call of the disk, the pattern of its path, the meaning
     "sync": ("sync-begin", "", "a sync of the partitions begins, so there is unsynced data"),
-    "synced": ("sync-end", "", "it has ended"),
+    "synced": ("sync-end", "", "a sync of the partitions has ended"),
     "metadata-sync": ("sync-begin", METADATA_FOLDER, "a sync of the metadata begins"),
     "segment-rolled": ("create", "*[1-9]*.log", "a log has a new segment"),
     "checkpoint": ("replace", "*/log-checkpoint", "a log has a new recovery point"),
@@ -63,19 +63,19 @@ _OF_BROKERS: Final = {
     "candidate": "a voter has its pre-votes, and asks for votes",
     "vote": "a voter votes for its peer",
     "controller-elected": "a candidate has won, and has not committed a record of its epoch yet",
-    "controller-active": "it has committed that record",
+    "controller-active": "a new controller has committed the first record of its epoch",
     "metadata-appended": "the controller has appended records, which are not committed yet",
     "broker-fenced": "the controller fences its peer",
     "leader-elected": "a broker learns that it leads a partition in a new epoch",
     "leader-followed": "a broker learns that its peer leads a partition in a new epoch",
     "unreplicated": "a leader has appended records of its peer, which no follower has yet",
     "isr-grows": "a leader proposes to add its peer to the in-sync replicas",
-    "isr-shrinks": "a leader proposes to remove its peer from them",
+    "isr-shrinks": "a leader proposes to remove its peer from the in-sync replicas",
     "reassigning": "a broker learns of a change of a partition that is moving to other replicas",
     "loading": "a coordinator begins to load a partition",
     "group-record": "a group coordinator has written a record, which is not committed yet",
-    "transaction-record": "the same for a transaction coordinator",
-    "share-record": "the same for a share coordinator",
+    "transaction-record": "a transaction coordinator has written a record",
+    "share-record": "a share coordinator has written a record",
 }
 
 EVENTS: Final = frozenset([*_OF_DISKS, *_OF_BROKERS, *map(str, Situation), *_SENT.values(), *_HANDLED.values()])

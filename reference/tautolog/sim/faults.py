@@ -67,6 +67,7 @@ class Fault:
     def __str__(self) -> str:
         """One line for the user."""
         amount = f", amount {self.amount}" if FAULTS[self.kind].amounts != (0, 0) else ""
+        amount += ", repairable" if self.repairable else ""
         length = "    good" if self.lasting else f"{self.for_ms / 1000:6.3f} s"
         event = f", on {self.on}" + (f" number {self.skip + 1}" if self.skip else "") if self.on else ""
         delay = f", {self.delay_us / 1000:g} ms later" if self.delay_us else ""
@@ -419,7 +420,7 @@ _KINDS: Final = (
     Kind("pause", "process", "SIGSTOP, and SIGCONT at the end", _pause, _resume, lasts_ms=(100, 15_000)),
     Kind("wipe", "process", "power off, and an empty disk at the start", _wipe, _power_on),
     Kind("remove-voter", "cluster", "the controller removes it from the voters of the metadata quorum", _remove_voter, _nothing, lasts_ms=(0, 0)),
-    Kind("add-voter", "cluster", "the controller adds it to these voters", _add_voter, _nothing, lasts_ms=(0, 0)),
+    Kind("add-voter", "cluster", "the controller adds it to the voters, with the disk that it has now", _add_voter, _nothing, lasts_ms=(0, 0)),
     Kind("clock-drift", "clock", "`amount` parts per million fast", _drift, _end_drift, (-200_000, 200_000)),
     Kind("clock-forward", "clock", "the time of day is set `amount` ms ahead", _step_clock, _nothing, (1, 3_000_000)),
     Kind("clock-back", "clock", "the time of day is set back by -`amount` ms", _step_clock, _nothing, (-3_000_000, -1)),

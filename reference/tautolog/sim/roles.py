@@ -21,15 +21,15 @@ T = TypeVar("T")
 ROLES: Final = {
     "@node": "the broker on which the event happens",
     "@peer": "the other machine of the event: the sender of a request, a candidate, a follower",
-    "@other": "one broker that is neither of them",
-    "@others": "all brokers that are neither of them",
+    "@other": "one broker that is neither the node nor the peer",
+    "@others": "all brokers that are neither the node nor the peer",
     "@brokers": "all brokers",
     "@controller": "the leader of the metadata quorum",
     "@coordinator": "a broker that coordinates a group or a transaction",
     "@leader": "the leader of the partition of the event, or else of any partition",
-    "@follower": "one of its followers, in sync if possible",
-    "@other-follower": "the next one",
-    "@followers": "all of them",
+    "@follower": "the follower that would lead next",
+    "@other-follower": "the follower after that one",
+    "@followers": "all followers of that partition",
 }
 
 
@@ -66,7 +66,7 @@ def _replicas(running: dict[str, Broker], role: str, where: Occurrence, turn: in
     state = None if latest is None else _partition(latest, running.get(where.node or ""), where, turn)
     if latest is None or state is None:
         return []
-    followers = _rotated([node for node in state.replicas if node != state.leader], turn)
+    followers = [node for node in state.replicas if node != state.leader]
     followers.sort(key=lambda node: node not in state.isr)
     nodes = {"@leader": [state.leader], "@follower": followers[:1], "@other-follower": followers[1:2]}
     known = latest.image.brokers

@@ -20,8 +20,8 @@ def test_run_reports_the_situations_that_its_faults_cause():
 @pytest.mark.nightly
 def test_campaign_reaches_every_situation():
     missing = set(Situation)
-    for seed in range(300):
-        missing -= set(run_seed(seed, PROFILES["cluster"]).reached)
+    for seed in range(1000):
+        missing -= set(run_seed(seed, PROFILES["swarm"]).reached)
         if not missing:
             break
     assert missing == set()

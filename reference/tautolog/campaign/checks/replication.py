@@ -184,6 +184,8 @@ class Replication(Rule):
             replica = node.replicas.get((committed.topic, committed.partition))
             if replica is None or replica is leader or replica.committed is not committed or node.ended:
                 continue
+            if node.disk.number != node.disk_number:  # its last fetch can arrive after its disk was replaced
+                continue
             if not _has_committed(replica) and replica.end >= committed.end:
                 problem, guarantee = "has other ones", Guarantee.REPLICAS_AGREE
             elif not _has_committed(replica):

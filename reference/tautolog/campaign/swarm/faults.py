@@ -162,12 +162,14 @@ class _Drawing:
             self._link_trouble,
             self._rolling_restart,
             self._divergence,
-            self._divergence,
+            self._two_failovers,
+            self._two_failovers,
             self._flapping,
             self._last_replica,
             self._late_proposal,
             self._split,
             self._changing_voters,
+            self._damaged_disk,
             self._damaged_disk,
         ]
         scenes = self._subset(alone + together * (len(self._brokers) > 1), 350_000)
@@ -375,6 +377,22 @@ class _Drawing:
         yield self._fault(trigger, "cut", "@node", stream.pick(followers), for_ms=cut_ms)
         yield self._fault(trigger, stream.pick(self._outages), "@node", delay_us=delay_us)
 
+    def _two_failovers(self, at_ms: int) -> Iterator[Fault]:
+        """A leader ends while its followers have different logs. The shorter one leads and ends, too, unseen by the longer one."""
+        stream, timeout = self._stream, self._timeout_ms
+        trigger = self._trigger(at_ms, Moment("unreplicated", 2))
+        first_us = 1000 * stream.between(20, timeout // 4)
+        second_us = first_us + 1000 * stream.between(timeout // 3, 3 * timeout // 2)
+        unseen_ms = (second_us - first_us) // 1000 + stream.below(timeout)
+        yield self._fault(trigger, "cut", "@node", "@follower", for_ms=first_us // 1000 + 1)
+        if stream.below(2):
+            yield self._fault(trigger, "cut", "@follower", "@other-follower", for_ms=unseen_ms, delay_us=first_us)
+        else:
+            yield self._fault(trigger, stream.pick(_SILENCES), "@other-follower", for_ms=unseen_ms, delay_us=first_us)
+        down_ms = stream.pick([stream.between(1, 50), self._length_ms()])
+        yield self._fault(trigger, "kill", "@node", for_ms=down_ms, delay_us=first_us)
+        yield self._fault(trigger, "kill", "@follower", for_ms=stream.between(1, timeout // 2), delay_us=second_us)
+
     def _flapping(self, at_ms: int) -> Iterator[Fault]:
         """Each new leader or controller is lost before it has settled."""
         stream = self._stream
@@ -448,6 +466,8 @@ class _Drawing:
             yield self._fault(trigger, kind, target, for_ms=0, delay_us=delay_us + 1)
             return
         yield self._fault(trigger, "wipe", target, for_ms=for_ms, delay_us=delay_us)
+        if stream.below(3):  # an election, before the operator has noticed
+            yield Fault(at_ms, "kill", ("@controller",), stream.between(1, 100), on="started", delay_us=self._soon_us())
         for change in ("remove-voter", "add-voter"):
             for_ms += self._long_ms() // 2
             yield self._fault(trigger, change, target, delay_us=1000 * for_ms)

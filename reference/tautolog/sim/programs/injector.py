@@ -8,6 +8,7 @@ from typing import Final
 from tautolog.sim.faults import FAULTS, Fault, apply
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.server_process import ServerProcess
+from tautolog.sim.triggers import Triggers
 from tautolog.sim.world import World
 
 DEFAULT: Final = (
@@ -45,8 +46,7 @@ class Injector:
         at = self._world.scheduler.at
         if self._plan is not None:
             self.ends_ms = max((fault.at_ms + fault.for_ms for fault in self._plan), default=0)
-            for fault in self._plan:
-                at(fault.at_ms * MILLISECOND, self._strike, fault)
+            Triggers(self._world, self._plan, self._strike)
         elif self._kinds and self._span_ms:
             now_ms = self._world.now_ns // MILLISECOND
             self.ends_ms = now_ms + self._span_ms
