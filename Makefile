@@ -11,7 +11,7 @@ export PYTHONDONTWRITEBYTECODE :=
 
 # `make nightly-PART` runs one part. Together they need many hours of processor time, so CI runs them side by side.
 NIGHTLY_TESTS := real properties models campaign core worker
-NIGHTLY := $(addprefix nightly-,$(NIGHTLY_TESTS) bugs lowest kafka)
+NIGHTLY := $(addprefix nightly-,$(NIGHTLY_TESTS) bugs lowest kafka docs)
 
 .PHONY: run test test-slow test-all check nightly $(NIGHTLY) bench docs format update clean
 
@@ -61,6 +61,8 @@ nightly-lowest: $(READY)
 # A real Apache Kafka must give the recorded answers. One process keeps the conversations in the order of the recording.
 nightly-kafka: $(READY)
 	@$(PYTEST) -n 0 --timeout 1800 -m nightly tests/conformance
+
+nightly-docs: docs
 
 bench: $(READY)
 	@$(INSTALL) --group peers

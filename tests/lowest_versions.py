@@ -11,12 +11,13 @@ from pathlib import Path
 from tautolog.client.library import LOWEST
 
 ROOT = Path(__file__).parents[1]
-EXTRAS = "fast,redis,codecs,regex,oauth,worker,testing"
+EXTRAS = "fast,redis,codecs,regex,oauth,prove,worker,testing"
 FIXTURES = ["tests/interop/testing/test_plugin.py", "-k", "do_not_import or own_topics"]
 """These work with any kafka-python."""
 OTHERS = [
     "tests/unit/cli",
     "tests/unit/core/records",
+    "tests/unit/modelcheck/test_model_commands.py",
     "tests/unit/worker",
     "tests/interop/cli",
     "tests/interop/console",

@@ -11,11 +11,13 @@ permissions:
 jobs:
   nightly:
     runs-on: ubuntu-24.04
+    # GitHub's limit. The largest parts (core, worker, campaign) need 6 to 8 hours of processor time each, and this runner has four
+    # processors in a public repository. Split a part before it needs 12.
     timeout-minutes: 360
     strategy:
       fail-fast: false
       matrix:
-        part: [real, properties, models, campaign, core, worker, bugs, lowest, kafka]
+        part: [real, properties, models, campaign, core, worker, bugs, lowest, kafka, docs]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -28,4 +30,9 @@ jobs:
           distribution: temurin
           java-version: "17"
       - run: sudo apt-get update -qq && sudo apt-get install -y -qq redis-server kcat
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Install Valkey, because its tests are skipped without it
+        run: |
+          micromamba create --quiet --yes --prefix "$RUNNER_TEMP/valkey" --override-channels --channel conda-forge valkey-server
+          sudo ln -s "$RUNNER_TEMP/valkey/bin/valkey-server" /usr/local/bin/
       - run: make nightly-${{ matrix.part }}
