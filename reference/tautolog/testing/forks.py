@@ -34,6 +34,7 @@ class _Fork:
         sys.stderr.flush()
         self._pid = os.fork()
         if self._pid == 0:
+            gc.freeze()  # the objects of the parent, also its garbage, do not concern this process
             os.close(reading)
             _child(job, writing, self._output)
         os.close(writing)
@@ -86,8 +87,6 @@ def run_all(jobs: Iterable[Callable[[], Any]], at_once: int) -> Iterator[tuple[A
 
     Processes that are still running when the caller stops the iteration are ended.
     """
-    gc.collect()
-    gc.freeze()  # the processes need not look at what exists already
     waiting = iter(jobs)
     running: deque[_Fork] = deque()
     try:
@@ -98,6 +97,5 @@ def run_all(jobs: Iterable[Callable[[], Any]], at_once: int) -> Iterator[tuple[A
                 return
             yield running.popleft().result()
     finally:
-        gc.unfreeze()
         for fork in running:
             fork.abandon()
