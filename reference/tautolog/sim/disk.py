@@ -78,7 +78,7 @@ class Sync:
         system.sync_began = self._began
         system.waiting = self._waiting = []
         try:
-            self.shipped.run()
+            self._disk.run_threads(self.shipped.run)
         except Exception as error:  # noqa: BLE001  # `run` raises it
             self._error = error
         finally:
@@ -92,6 +92,9 @@ class Sync:
             self._disk.system.finish(fsync)
         if self._error is not None:
             raise self._error
+        if self.storage is self._disk.storage:
+            for file in self.shipped.files:
+                self._disk.system.size(file.descriptor)  # a real thread may need it until now
         if self._disk.checks:
             self._disk.check_durable(self._disk.checks.running.pop(self, ()), self._began)
         self._disk.tell("sync-end", self._folder)
@@ -219,7 +222,7 @@ class SimDisk:
         """Make all writes of this process durable. Raises `SyncFailed`."""
         began = self.system.changes
         covered = self.checks.begin_all() if self.checks else []
-        (self.storage or self.open()).sync_all()
+        self.run_threads((self.storage or self.open()).sync_all)
         self.check_durable(covered, began)
 
     # the server's calls
@@ -312,12 +315,10 @@ class SimDisk:
         self.damaged = True
         self.system.faults.append(DiskFault("rot", pattern, after, times, where=where))
 
-    def misdirect(
-        self, pattern: str = "*", *, after: int = 0, times: int = 1, first: Callable[[str], int] | None = None
-    ) -> None:
-        """Let appends to matching paths land in the wrong place of their file, but not before the position `first(path)`."""
+    def misdirect(self, pattern: str = "*", *, after: int = 0, times: int = 1) -> None:
+        """Let appends to matching paths land in the wrong place of their file."""
         self.damaged = True
-        self.system.faults.append(DiskFault("misdirect", pattern, after, times, first=first))
+        self.system.faults.append(DiskFault("misdirect", pattern, after, times))
 
     def heal(self) -> None:
         """Cancel all faults that have not happened yet."""
@@ -335,6 +336,13 @@ class SimDisk:
     def check_storage(self) -> None:
         """From now on, raise `BrokenInvariant` if the storage breaks a guarantee. Each process must start as a broker does."""
         self.checks = StorageChecks(self.system, self._node)
+
+    def run_threads(self, sync: Callable[[], None]) -> None:
+        """Run a sync of the storage, and check that it fails if one of its calls has failed."""
+        before = len(self.system.dropped)
+        sync()
+        if self.checks and len(self.system.dropped) > before:
+            self.checks.hid_failure(next(reversed(self.system.dropped)))
 
     def check_durable(self, covered: Sequence[Covered], last: int) -> None:
         """Check a sync that has succeeded. After a failed one the process ends, and bit rot can spoil a replacement."""

@@ -28,8 +28,6 @@ class DiskFault:
     number: int = errno.EIO
     where: Callable[[bytes], int | None] | None = None
     """For bit rot on read: the position of the flipped bit in the data. None spares this read."""
-    first: Callable[[str], int] | None = None
-    """For a misdirected write: the lowest position in the file of this path at which it may land."""
 
 
 class DiskFaults(list[DiskFault]):

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.messages._base import Buffer
-from tautolog.sim.disk_faults import DiskFault, DiskFaults, path_of
+from tautolog.sim.disk_faults import DiskFault, DiskFaults
 from tautolog.sim.inodes import File, Folder, Move, RandomNumbers, power_cut
 
 T = TypeVar("T")
@@ -111,10 +111,9 @@ class FileSystem:
         written = bytes(data)
         if self.faults or self._next_error or self.capacity is not None:
             written = self._writable(descriptor, file, written, position)
-            if fault := self.faults.take("misdirect", file):
-                first = min(fault.first(path_of(file)), position) if fault.first else 0
+            if self.faults.take("misdirect", file):
                 self._change(file, position, bytes(len(written)))
-                self._change(file, first + self._chance.below(position - first + 1), written)
+                self._change(file, self._chance.below(position + 1), written)
                 return len(written)
         if self.short_every and not self._next_error:
             written = self._shortened(written)

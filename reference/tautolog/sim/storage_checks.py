@@ -5,6 +5,7 @@ A missing `fsync` does harm only if the power fails soon after it, and few runs 
 - An append lands at the end of its file, and a read or a size agrees with the length of the file.
 - The storage says that it is dirty as long as it has writes that no sync has begun to cover.
 - After a sync, the bytes and the names of all writes before its start are durable.
+- A sync fails if one of its calls of `fsync` fails.
 - A file is renamed only after its bytes are durable. This is also a rule for the core, and for the files of the data directory.
 
 They keep their own list of the writes, because that of the storage is what they check.
@@ -117,6 +118,10 @@ class StorageChecks:
                     _fail(f"a sync has ended, but the {'removal' if node is None else 'name'} of {path} is not durable")
                 if isinstance(node, File):
                     self._named[path] = node
+
+    def hid_failure(self, file: File) -> NoReturn:
+        """A sync has succeeded, although the `fsync` of this file has failed."""
+        _fail(f"a sync has succeeded, but the fsync of {path_of(file)} has failed")
 
     def _now(self, path: str) -> Covered:
         file = self._named.get(path)
