@@ -14,23 +14,16 @@ from tautolog.campaign.checks.loading.sampling import Candidate, Sampler
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.campaign.swarm.features import Feature, draw_mix
-from tautolog.core.broker import Broker
-from tautolog.net.node import Fsync
 from tautolog.sim.choices import Seeded
 
 
-def run_with_checks(profile, seed):
-    """Run a seed of a profile that has no such checks of its own, so that no other check reports the bug first."""
-    checks = loading.checks()
-
-    def make_broker(disk, *arguments, **options):
-        broker = Broker(disk, *arguments, **options)
-        for check in checks:
-            check.watch(broker, disk)
-        return broker
-
-    run = Run(Seeded(seed), PROFILES[profile], Fsync.ALWAYS, seed=seed, make_broker=make_broker)
-    run._checks = checks
+def run_with_checks(profile, seed, features):
+    """Run a seed with only these checks, so that no other one reports the bug first."""
+    mix = draw_mix(Seeded(seed), features=features, brokers=1) if features else None
+    run = Run(Seeded(seed), PROFILES[profile], None, seed=seed, mix=mix)
+    run._checks = loading.checks()
+    if len(run.brokers) == 1 and run.mix is None:  # such a profile does not look at its broker
+        run.world.scheduler.after(0, run._check_invariants)
     return run.execute()
 
 
@@ -46,7 +39,7 @@ def failure(result):
 )
 def test_lost_state_is_found_and_named(monkeypatch, bug):
     bug.inject(monkeypatch)
-    texts = (failure(run_with_checks(bug.profile, seed)) for seed in range(1, 21))
+    texts = (failure(run_with_checks(bug.profile, seed, bug.features)) for seed in range(1, 61))
     assert re.search(bug.message, next(filter(None, texts), "no run has failed"))
 
 

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 import pytest
 
+from tautolog.campaign.swarm.features import Feature
 from tautolog.core.controller.brokers import Brokers
 from tautolog.core.groups.classic import records as classic_records
 from tautolog.core.groups.coordinator import GroupCoordinator
@@ -35,6 +36,8 @@ class Edit(NamedTuple):
     new: str
     profile: str
     message: str
+    features: tuple[Feature, ...] = ()
+    """If there are any, `swarm` runs only these, with one broker."""
 
     def inject(self, monkeypatch: pytest.MonkeyPatch) -> None:
         before = inspect.getsource(self.function)
@@ -115,10 +118,15 @@ BUGS = {
         state.load, 'int(found["votedId"])', "NOBODY", "small", r"the vote: voted_id is \d, but -1"
     ),
     "new_controller_expects_no_heartbeats": Edit(
-        Brokers.lead, "self._expect(broker.node_id, broker.epoch)", "pass", "small-cluster", "no timer that fences"
+        Brokers.lead, "self._expect(broker.node_id, broker.epoch)", "pass", "swarm", "no timer that fences"
     ),
     "open_log_keeps_its_old_configs": Edit(
-        Replicas._configuring, "partition.log.config = config", "pass", "default", r"the partitions: .*'config'"
+        Replicas._configuring,
+        "partition.log.config = config",
+        "pass",
+        "swarm",
+        r"the partitions: .*'config'",
+        (Feature.ADMIN,),
     ),
     "snapshot_lacks_older_batches": Edit(
         ProducerStates._load_older,
@@ -140,7 +148,7 @@ BUGS = {
         Log.checkpoint,
         "self._when_durable(partial(self._complete, planned, self.unscanned))",
         "self._complete(planned, 0)",
-        "maintenance",
+        "swarm",
         "after a power cut",
     ),
     "segments_are_removed_before_the_new_start_is_durable": Edit(

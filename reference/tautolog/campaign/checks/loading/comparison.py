@@ -68,7 +68,7 @@ class Comparison:
             return None
         if isinstance(live, dict) and isinstance(loaded, dict):
             return self._tables(live, loaded)
-        kind = type(live)
+        kind: Any = type(live)
         if isinstance(live, list | tuple | deque) and not hasattr(live, "_fields"):
             comparable = isinstance(loaded, kind) or isinstance(live, type(loaded))
             return self._sequences(live, loaded) if comparable else Difference("", live, loaded)
@@ -94,7 +94,7 @@ class Comparison:
         return None
 
     def _objects(self, live: Any, loaded: Any) -> Difference | None:
-        kind = type(live)
+        kind: Any = type(live)
         if kind.__hash__ is object.__hash__:  # the parts of a coordinator refer to each other
             if live in self._seen:
                 return None

@@ -53,7 +53,13 @@ class LogsLoad(Check):
 
         def checked(log: Log, action: Action) -> bool:
             complaints: list[str] = []
-            report, log._report = log._report, lambda level, text: (complaints.append(text), report(level, text))[1]
+            report = log._report
+
+            def noting(level: str, text: str) -> None:
+                complaints.append(text)
+                report(level, text)
+
+            log._report = noting
             closed = closes(log, action)
             log._report = report
             if closed and action == log.close and log.segments and not complaints and not disk.damaged:
