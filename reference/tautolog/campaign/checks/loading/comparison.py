@@ -10,7 +10,6 @@ import reprlib
 from collections import OrderedDict, deque
 from collections.abc import Callable, Collection, Iterable, Mapping
 from enum import Enum
-from functools import cache
 from typing import Any, Final, NamedTuple
 
 import attrs
@@ -136,7 +135,6 @@ class _Plan(NamedTuple):
     normal: dict[str, Callable[[Any], object]]
 
 
-@cache
 def _fields(kind: type) -> tuple[str, ...]:
     """The fields of a named tuple, or the slots of a class."""
     slots = (name for base in kind.__mro__ for name in vars(base).get("__slots__", ()) if not name.startswith("__"))
