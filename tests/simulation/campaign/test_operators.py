@@ -6,15 +6,16 @@ from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.campaign.swarm.features import Feature, draw_mix
 from tautolog.campaign.swarm.operators import crew
-from tautolog.core.api import describe_log_dirs, update_features
+from tautolog.core.api import describe_client_quotas, describe_log_dirs, produce, update_features
+from tautolog.core.broker import Broker
 from tautolog.core.controller import config_changes
 from tautolog.core.controller.controller import Controller
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.exclusive_steps import ExclusiveSteps
 from tautolog.core.groups.offsets import Offsets
 from tautolog.core.groups.share.offsets import ShareOffsets
-from tautolog.core.log.log import Log
 from tautolog.core.metadata.acls import EVERYTHING
+from tautolog.core.partition.results import Appended
 from tautolog.core.permissions.authorizer import Authorizer
 from tautolog.core.quotas import Quotas
 from tautolog.core.security import scram
@@ -46,8 +47,11 @@ def never_deletes(original):
     return lambda known, now, changes: original(known, now, [one for one in changes if one.operation != 1])
 
 
-def searches_too_late(original):
-    return lambda log, timestamp: original(log, timestamp and timestamp + 1)
+def mixes_up_errors(original):
+    """A batch that is refused gets the answer of one that is too large."""
+    return lambda index, appended: original(
+        index, Appended(ErrorCode.MESSAGE_TOO_LARGE) if appended.error else appended
+    )
 
 
 def always_commits(original):
@@ -83,7 +87,7 @@ BUGS = [
     ("topics", Controller, "create_topics", writes_what_it_should_validate, CHANGES),
     ("configs", config_changes, "_outcome", never_deletes, CHANGES),
     ("features", update_features, "_direction", returns(None), CHANGES),
-    ("records", Log, "searching", searches_too_late, DESCRIPTIONS),
+    ("records", produce, "_answer", mixes_up_errors, CHANGES),
     ("offsets", Offsets, "delete", returns(ErrorCode.NONE), CHANGES),
     ("share-offsets", ShareOffsets, "delete", lambda _: lambda _own, _group, _topics, then: then({}), CHANGES),
     ("members", ExclusiveSteps, "_leave", returns(None), DESCRIPTIONS),
@@ -101,3 +105,21 @@ def test_an_operator_finds_a_bug(monkeypatch, name, owner, attribute, bug, guara
     monkeypatch.setattr(owner, attribute, bug(getattr(owner, attribute)))
     features = [Feature.LOGINS] * (guarantee is PERMISSIONS)
     assert any(guarantee.encode() in run(monkeypatch, [name], seed, *features).history for seed in range(1, 12))
+
+
+def test_the_audit_finds_a_quota_that_a_restart_has_lost(monkeypatch):
+    """Only the audit reads after the restart."""
+    start, matches, starts = Broker.start, describe_client_quotas._matches, []
+
+    def counted(broker, now):
+        starts.append(now)
+        start(broker, now)
+
+    monkeypatch.setattr(Broker, "start", counted)
+    monkeypatch.setattr(describe_client_quotas, "_matches", lambda *given: len(starts) == 1 and matches(*given))
+
+    def history(seed):
+        starts.clear()
+        return run(monkeypatch, ["quotas"], seed, steps=6).history
+
+    assert any(b"quotas-0 is {}, but must be {'" in history(seed) for seed in range(1, 12))
