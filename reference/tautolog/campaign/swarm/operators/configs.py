@@ -162,6 +162,23 @@ class Configs(Keeper):
         return found
 
 
+class Tuning(Operator):
+    """Changes configs of the workload's topics that no client notices. The checks in the brokers see whether the open logs follow."""
+
+    name = "tuning"
+    _VALUES: Final = {"index.interval.bytes": ["0", "64", "4096"], "max.message.bytes": ["500000", "2000000"]}
+
+    def step(self) -> Script[None]:
+        """Set one config of one topic."""
+        pick = self.stream.pick
+        name = pick(list(self._VALUES))
+        entry = altering.AlterableConfig(name, SET, pick(self._VALUES[name]))
+        resource = altering.AlterConfigsResource(Resource.TOPIC, pick(list(self.scene.topics)), [entry])
+        self.expect_error(
+            (yield from self.ask(self.any_broker(), altering.IncrementalAlterConfigsRequest([resource]))), 0
+        )
+
+
 def _resource(subject: Subject) -> tuple[Resource, str]:
     kind, _, name = subject.name.partition("/")
     return Resource[kind], name

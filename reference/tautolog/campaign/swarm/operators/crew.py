@@ -9,13 +9,13 @@ from typing import Final
 from tautolog.campaign.participants import Participants
 from tautolog.campaign.swarm.features import Feature, Mix
 from tautolog.campaign.swarm.operators import logins, security
-from tautolog.campaign.swarm.operators.configs import Configs
+from tautolog.campaign.swarm.operators.configs import Configs, Tuning
 from tautolog.campaign.swarm.operators.features import Features
 from tautolog.campaign.swarm.operators.inspection import Inspection
 from tautolog.campaign.swarm.operators.members import Members
 from tautolog.campaign.swarm.operators.mistakes import Mistakes
 from tautolog.campaign.swarm.operators.offsets import Offsets, ShareOffsets
-from tautolog.campaign.swarm.operators.operator import Operator, Scene
+from tautolog.campaign.swarm.operators.operator import Asker, Operator, Scene
 from tautolog.campaign.swarm.operators.records import Records
 from tautolog.campaign.swarm.operators.topics import Topics
 from tautolog.campaign.swarm.operators.transactions import Transactions
@@ -34,6 +34,7 @@ KINDS: Final[tuple[tuple[type[Operator], Feature, int, int], ...]] = (
     (Members, Feature.ADMIN, 400_000, 30),
     (Transactions, Feature.ADMIN, 150_000, 6),
     (Configs, Feature.ADMIN, 200_000, 10),
+    (Tuning, Feature.ADMIN, 600_000, 3),
     (Features, Feature.ADMIN, 60_000, 4),
     (Inspection, Feature.ADMIN, 300_000, 25),
     (Mistakes, Feature.ADMIN, 250_000, 15),
@@ -74,7 +75,7 @@ class Crew:
     def populate(self) -> None:
         """Prepare the cluster for the clients that the workload has chosen, and add the processes of the operators."""
         participants, stream = self._participants, self._world.choices.stream
-        founder = Operator(self._scene, stream("workload/founder"))
+        founder = Asker(self._scene, stream("workload/founder"))
         if Feature.LOGINS in self._mix or Feature.QUOTAS in self._mix:
             process = self._start("founder", partial(self._prepare, founder))
             self._world.run_for(100_000, lambda: process.node.done)
@@ -88,7 +89,7 @@ class Crew:
                 script = partial(self._work, self._operators[-1], steps)
                 participants.add(participants.others, host, partial(self._node, script))
 
-    def _prepare(self, founder: Operator) -> Script[None]:
+    def _prepare(self, founder: Asker) -> Script[None]:
         if self._admitted:  # the end of the faults has started this process again
             return
         if Feature.QUOTAS in self._mix:

@@ -9,6 +9,7 @@ twice. After such a request the subject is *retired*: it gets no more changes, a
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, ClassVar, Final, NamedTuple
 
@@ -69,13 +70,13 @@ class Keeper(Operator):
         super().__init__(scene, stream)
         self.subjects: list[Subject] = []
 
+    @abstractmethod
     def changes(self, subject: Subject) -> Sequence[Callable[[Subject], Change]]:
         """The changes to choose from."""
-        raise NotImplementedError
 
+    @abstractmethod
     def read(self, broker: int, subject: Subject) -> Script[Any]:
         """Ask a broker for the state of a subject. Return it, or `UNREAD`."""
-        raise NotImplementedError
 
     def new_name(self) -> str | None:
         """The name of another subject, if there can be one."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tautolog.campaign.swarm.operators.operator import Operator
+from tautolog.campaign.swarm.operators.operator import Asker
 from tautolog.core.messages import alter_user_scram_credentials as credentials
 from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
 from tautolog.core.metadata.acls import CLUSTER_NAME, WILDCARD, Operation, PatternType, Permission, ResourceType
@@ -72,7 +72,7 @@ def upsertion(login: Login, iterations: int = scram.ITERATIONS[0]) -> credential
     return credentials.ScramCredentialUpsertion(login.user, mechanism.number, iterations, SALT, password)
 
 
-def admit(operator: Operator, mechanism: str) -> Script[None]:
+def admit(operator: Asker, mechanism: str) -> Script[None]:
     """Create the ACLs and the credentials of the workload's users, and wait until all brokers have them."""
     acls = [
         AclCreation(

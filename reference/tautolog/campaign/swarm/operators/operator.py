@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
@@ -98,23 +99,13 @@ def error_of(answer: Any) -> int:
     return ErrorCode.REQUEST_TIMED_OUT if isinstance(answer, Failure) else next(errors_in(answer), 0)
 
 
-class Operator:
+class Asker:
     """Sends requests, and checks their answers. It outlives the process that runs its scripts."""
-
-    name: ClassVar[str]
 
     def __init__(self, scene: Scene, stream: Stream) -> None:
         self.scene = scene
         self.stream = stream
         self._last: tuple[int, Any, int] = (1, None, 0)
-
-    def step(self) -> Script[None]:
-        """Do one thing, while there are faults."""
-        raise NotImplementedError
-
-    def audit(self) -> Script[None]:
-        """Check all that this operator has done, when the cluster is at rest."""
-        raise NotImplementedError
 
     @property
     def now_ms(self) -> int:
@@ -183,3 +174,17 @@ class Operator:
             yield pause_ms
             pause_ms = min(2 * pause_ms + 20, 500)
         self.complain(f"not within {limit_ms} ms, although the cluster is at rest: {what}", Guarantee.PROGRESS)
+
+
+class Operator(Asker, ABC):
+    """One kind of operator."""
+
+    name: ClassVar[str]
+
+    @abstractmethod
+    def step(self) -> Script[None]:
+        """Do one thing, while there are faults."""
+
+    def audit(self) -> Script[None]:
+        """Check all that this operator has done, when the cluster is at rest."""
+        yield from ()

@@ -7,7 +7,7 @@ from typing import Any, ClassVar, Final
 
 from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Keeper, Subject
 from tautolog.campaign.swarm.operators.logins import PASSWORD, TENANTS, upsertion
-from tautolog.campaign.swarm.operators.operator import Operator, error_of
+from tautolog.campaign.swarm.operators.operator import Asker, error_of
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import alter_client_quotas as limiting
 from tautolog.core.messages import alter_user_scram_credentials as credentials
@@ -243,7 +243,7 @@ def _quota_request(
     return limiting.AlterClientQuotasRequest([limiting.AlterClientQuotasRequestEntryData(parts, ops)])
 
 
-def throttle(operator: Operator, client_ids: list[str]) -> Script[None]:
+def throttle(operator: Asker, client_ids: list[str]) -> Script[None]:
     """Give clients of the workload quotas that they exceed now and then. A rate of connections applies to all clients."""
     body = _quota_request([(IP, None)], [limiting.OpData(CONNECTIONS, 500.0)])
     for client_id in client_ids:
