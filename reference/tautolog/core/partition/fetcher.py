@@ -252,6 +252,9 @@ class Fetcher:
                 again = partial(self._again, partition, partition.leader_epoch)
                 partition.truncate(min(own_end, data.diverging_epoch.end_offset), again)
                 return 5 * FILE, more
+            if data.high_watermark < 0 and data.log_start_offset == partition.log_end_offset:
+                partition.discard(partial(self._again, partition, partition.leader_epoch))
+                return 5 * FILE, more
             if Protection.KIP_320_FENCED_TRUNCATION in self._runtime.without:
                 self._trusted.add(key)  # one comparison in an epoch seemed enough
             if data.records:

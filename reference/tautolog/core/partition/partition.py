@@ -346,6 +346,13 @@ class Partition:
             answer = failed(self.index, ErrorCode.OFFSET_OUT_OF_RANGE)
             answer.log_start_offset = log.start_offset
             return answer
+        has_older = 0 <= wanted.log_start_offset < offset == log.start_offset
+        if has_older and wanted.last_fetched_epoch not in {NO_EPOCH, log.epochs.epoch_at(offset)}:
+            # This log has deleted all that the follower's records could be compared with. They may never have been committed, so
+            # the follower must remove them before its position counts. The answer has no high watermark.
+            answer = failed(self.index, ErrorCode.NONE)
+            answer.log_start_offset = offset
+            return answer
         # An epoch has one leader. So if this log has the follower's last record in the same epoch, both are equal up to there.
         if wanted.last_fetched_epoch >= 0 and offset > log.start_offset:
             epoch, end = log.end_offset_for_epoch(wanted.last_fetched_epoch)
@@ -392,6 +399,25 @@ class Partition:
         self.log.truncate(end_offset, done)
         self.cutting = True
         self.high_watermark = min(self.high_watermark, end_offset)
+
+    def discard(self, then: Action) -> None:
+        """On a follower: remove all records, because the leader's log begins at the end of this one.
+
+        A record above the high watermark may be one that the leader never had. Then the states of the producers go, too. Otherwise
+        this replica would later confirm a repeated batch that is in no log. `then` is called when the next append is possible.
+        """
+        log = self.log
+        if self.high_watermark == log.end_offset:
+            log.delete_before(log.end_offset)
+            then()
+            return
+
+        def done() -> None:
+            self.cutting = False
+            then()
+
+        log.restart_at(log.end_offset, done)
+        self.cutting = True
 
     def follow(self, high_watermark: int, log_start_offset: int) -> None:
         """On a follower: use the leader's high watermark and start offset (`fetch_high_watermark` in the model).
