@@ -124,12 +124,12 @@ class ProducedRecords(Rule):
     requests = (ProduceRequest,)
 
     def received(self, node: Node, asked: Asked) -> None:
-        """Remember the headers, because the server uses the buffer of the records again."""
-        batches: list[tuple[Replica | None, Batch | None]] = []
+        """Copy the batches, because the server uses the buffer of the records again."""
+        batches: list[tuple[Replica | None, Entry | None]] = []
         for topic in asked.body.topic_data:
             for data in topic.partition_data:
                 try:
-                    batch = parse(data.records or b"")
+                    batch = Entry(parse(data.records or b""), data.records or b"", "", 0)
                 except RecordsError:
                     batch = None
                 batches.append((node.replica(topic.name, data.index, topic.topic_id), batch))
@@ -147,15 +147,30 @@ class ProducedRecords(Rule):
             entry = replica.at(offset) or committed.at(offset)
             if asked.body.acks != _ALL and (entry is None or not replica.leads) and asked is not replica.node.request:
                 continue  # the next leader may have replaced it
-            if entry is None or entry.base != offset or _identity(entry.batch) != _identity(sent):
+            if entry is None or entry.base != offset or _identity(entry.batch) != _identity(sent.batch):
                 text = f"a batch is confirmed at offset {offset}, but the log has another one there, or none"
                 replica.fail(text, Guarantee.RECORDS_SURVIVE)
+            if entry.batch.crc != sent.batch.crc and not committed.compacted:
+                _has_same_records(replica, sent, entry)
             if asked.body.acks == _ALL:
                 confirm(asked, replica, entry)
             elif self.observer.always:
                 asked.leaving.append(partial(_is_durable, asked, replica, entry))
             if not self.observer.always and all(config.flush_messages == 1 for config in replica.configs):
                 _is_durable(asked, replica, entry)
+
+
+def _has_same_records(replica: Replica, sent: Entry, stored: Entry) -> None:
+    """The leader has compressed a batch again, or has changed its timestamp."""
+    try:
+        before, after = sent.records, stored.records
+    except RecordsError:
+        return  # a broker does not read each record, so it may store invalid ones
+    skipped = 2 if stored.batch.log_append_time else 1  # the offset, and the timestamp
+    if [record[skipped:] for record in before] != [record[skipped:] for record in after]:
+        replica.fail(f"the records at offset {stored.base} are not those that were sent", Guarantee.READS)
+    if stored.batch.max_timestamp != max(record.timestamp for record in after):
+        replica.fail(f"the batch at offset {stored.base} gets a wrong max timestamp", Guarantee.READS)
 
 
 def _identity(batch: Batch) -> tuple[int, ...]:

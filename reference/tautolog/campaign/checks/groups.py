@@ -1,9 +1,9 @@
-"""A group has one owner for each partition, refuses members that it has replaced, and keeps members and offsets as long as promised.
+"""A group has one owner for each partition, refuses members that it has replaced, and keeps the others as long as promised.
 
 * A member id is given out once. Generations and epochs in the log only grow, and a member gets only a committed assignment.
 * A heartbeat, a SyncGroup and a commit succeed only for a current member.
 * A timer removes a member only after its session timeout or its rebalance timeout.
-* An offset is deleted only by a request, with its topic, or when nobody has needed it for `offsets.retention.minutes` (KIP-211).
+* A member of a consumer group loses a partition only when it has said that it no longer owns it.
 """
 
 from __future__ import annotations
@@ -15,26 +15,28 @@ from typing import Any
 from tautolog.campaign.checks.confirmations import confirm, coordinator_log
 from tautolog.campaign.checks.logs import Entry
 from tautolog.campaign.checks.observer import Asked, Node, Observer, Replica, Rule, around
-from tautolog.campaign.checks.owners import only_current_members_commit, only_owners_commit, partitions_have_one_owner
+from tautolog.campaign.checks.owners import (
+    only_current_members_commit,
+    only_owners_commit,
+    partition_name,
+    partitions_have_one_owner,
+)
 from tautolog.core.configs import effective
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.members import Member
 from tautolog.core.groups.classic.records import read_group
-from tautolog.core.groups.classic.subscription import topics_of
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import Assignment, MemberState
 from tautolog.core.groups.epoch_records import EpochKey, Kind
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
-from tautolog.core.groups.group import CONSUMER, Group
+from tautolog.core.groups.group import Group
 from tautolog.core.groups.loading import read_key
-from tautolog.core.groups.records import GroupKey, OffsetKey, group_key
+from tautolog.core.groups.records import GroupKey, group_key
 from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
 from tautolog.core.messages.heartbeat import HeartbeatRequest
 from tautolog.core.messages.join_group import JoinGroupRequest
-from tautolog.core.messages.offset_delete import OffsetDeleteRequest
 from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tautolog.core.messages.streams_group_heartbeat import StreamsGroupHeartbeatRequest
 from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupResponse
@@ -59,6 +61,10 @@ class Members(Rule):
         self._rebalance_ms: dict[Group, int] = {}
         self._revoking: dict[tuple[Group, str], tuple[Assignment, int]] = {}
         """The assignment that has asked a member to revoke partitions, with its time."""
+        self._moved: set[str] = set()
+        """The streams groups in which a member has changed its process."""
+        self._before: Assignment | None = None
+        """The assignment of the sender before the current request."""
 
     def watch(self, node: Node) -> None:
         """Observe the commits, the rebalances and the removals of members."""
@@ -77,13 +83,18 @@ class Members(Rule):
 
     def look(self, node: Node) -> None:
         """Also a group that was just loaded has one owner for each partition."""
-        partitions_have_one_owner(node.broker)
+        partitions_have_one_owner(node.broker, self._moved)
 
     def received(self, node: Node, asked: Asked) -> None:
         """Remember whether the sender is a current member."""
         body, groups = asked.body, node.broker.groups
         group = groups.groups.get(body.group_id)
         partition = groups.journal.partition(body.group_id)
+        self._before = group.assignments.get(body.member_id) if isinstance(group, ExclusiveGroup) else None
+        if isinstance(body, StreamsGroupHeartbeatRequest) and isinstance(group, ExclusiveGroup) and body.process_id:
+            known = group.members.get(body.member_id) or group.members.get(group.static.get(body.instance_id or "", ""))
+            if known is not None and known.process.process_id != body.process_id:
+                self._moved.add(body.group_id)
         if isinstance(body, JoinGroupRequest) or partition is None or partition.index in groups.journal.unread:
             return
         if isinstance(group, ClassicGroup) and not isinstance(body, _HEARTBEATS):
@@ -100,7 +111,9 @@ class Members(Rule):
         if isinstance(group, ExclusiveGroup) and (current := group.assignments.get(body.member_id)) is not None:
             known = self._revoking.get((group, body.member_id))
             if known is None or known[0] is not current:
-                partitions_have_one_owner(node.broker)
+                partitions_have_one_owner(node.broker, self._moved)
+                if isinstance(body, ConsumerGroupHeartbeatRequest) and self._before and body.member_epoch > 0:
+                    _is_released(node, body, self._before, current)
                 if known is not None and current.revoking and known[0].revoking:
                     self._revoking[group, body.member_id] = current, known[1]
                 else:
@@ -164,26 +177,29 @@ class Members(Rule):
         node.fail(text, Guarantee.NO_EARLY_EXPIRY)
 
 
+def _is_released(node: Node, body: ConsumerGroupHeartbeatRequest, before: Assignment, after: Assignment) -> None:
+    """A request without a list of partitions says that the member owns the same ones as before."""
+    lost = {*before.assigned, *before.revoking} - {*after.assigned, *after.revoking}
+    if body.topic_partitions is not None:
+        lost &= {(topic.topic_id, index) for topic in body.topic_partitions for index in topic.partitions}
+    if lost:
+        text = (
+            f"group {body.group_id} frees {partition_name(node.broker, min(lost))}, which {body.member_id} still owns"
+        )
+        node.fail(text, Guarantee.ONE_OWNER)
+
+
 class GroupRecords(Rule):
     """Checks the records that a coordinator writes into `__consumer_offsets`."""
 
-    requests = (SyncGroupRequest, DeleteGroupsRequest, OffsetDeleteRequest)
-
-    def __init__(self, observer: Observer) -> None:
-        super().__init__(observer)
-        self._deleting: dict[Asked, list[str]] = {}
+    requests = (SyncGroupRequest,)
 
     def received(self, node: Node, asked: Asked) -> None:
-        """A request to delete allows tombstones until it is answered."""
-        body = asked.body
-        if isinstance(body, SyncGroupRequest):
-            asked.notes[self] = isinstance(node.broker.groups.groups.get(body.group_id), ClassicGroup)
-        else:
-            self._deleting[asked] = body.groups_names if isinstance(body, DeleteGroupsRequest) else [body.group_id]
+        """A consumer group can have classic members, too, but stores them in other records."""
+        asked.notes[self] = isinstance(node.broker.groups.groups.get(asked.body.group_id), ClassicGroup)
 
     def answered(self, node: Node, asked: Asked, answer: Any) -> None:
         """A member of a classic group gets the assignment that the next coordinator would load."""
-        self._deleting.pop(asked, None)
         body = asked.body
         if not isinstance(answer, SyncGroupResponse) or answer.error_code or not asked.notes[self]:
             return
@@ -202,16 +218,14 @@ class GroupRecords(Rule):
         node.fail(f"group {body.group_id}: {text}", Guarantee.CONFIRMED_IS_COMMITTED)
 
     def appending(self, replica: Replica, entry: Entry) -> None:
-        """Check tombstones, generations and group epochs."""
+        """Check generations and group epochs."""
         if replica.committed.topic != OFFSETS_TOPIC or entry.batch.is_control:
             return
         for record in entry.records:
-            if record.key is None or (record.key.startswith(b"\0\1") and record.value is not None):
+            if record.key is None or record.key.startswith(b"\0\1"):
                 continue  # the most frequent record: a committed offset
             key = read_key(record.key)
-            if isinstance(key, OffsetKey):
-                self._may_delete(replica.node, key)
-            elif isinstance(key, GroupKey) or (isinstance(key, EpochKey) and key.kind is Kind.EPOCH):
+            if isinstance(key, GroupKey) or (isinstance(key, EpochKey) and key.kind is Kind.EPOCH):
                 self._grows(replica, key, record)
 
     @staticmethod
@@ -231,30 +245,3 @@ class GroupRecords(Rule):
         if after < before or (after == before and not same):
             text = f"group {key.group_id} stores the generation or epoch {after} after {before}"
             replica.node.fail(text, Guarantee.UNIQUE_IDS)
-
-    def _may_delete(self, node: Node, key: OffsetKey) -> None:
-        broker = node.broker
-        group = broker.groups.groups.get(key.group_id)
-        committed = group and group.offsets.get(key.topic, {}).get(key.partition)
-        if not group or not committed or (any(committed.topic_id) and committed.topic_id not in broker.image.by_id):
-            return
-        what = f"group {key.group_id} loses its offset of {key.topic}-{key.partition}"
-        if _reads(group, key.topic):
-            node.fail(f"{what}, although a member reads this topic", Guarantee.COMMITTED_OFFSETS)
-        if any(key.group_id in names for names in self._deleting.values()):
-            return
-        since_ms = committed.timestamp_ms
-        if isinstance(group, ClassicGroup) and group.protocol_type and not group.members:
-            since_ms = since_ms if group.state_since_ms is None else group.state_since_ms
-        end_ms = committed.expires_ms or since_ms + 60_000 * broker.config.get_int("offsets.retention.minutes")
-        if broker.now.wall_ms < end_ms:
-            node.fail(f"{what} {end_ms - broker.now.wall_ms} ms before it expires", Guarantee.NO_EARLY_EXPIRY)
-
-
-def _reads(group: Group, topic: str) -> bool:
-    if isinstance(group, ClassicGroup):
-        # During a rebalance, the subscriptions of the last generation count.
-        stable = group.protocol_type == CONSUMER and group.state is GroupState.STABLE
-        metadata = [member.metadata(group.protocol_name) for member in group.members.values()]
-        return stable and any(topic in (topics_of(one) or ()) for one in metadata)
-    return isinstance(group, EpochGroup) and any(topic in member.topics for member in group.members.values())

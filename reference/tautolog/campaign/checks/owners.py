@@ -8,6 +8,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Any
 
 from tautolog.core.broker import Broker
@@ -27,7 +28,7 @@ def partition_name(broker: Broker, partition: TopicIdPartition) -> str:
     return f"{partition[0].hex() if topic is None else topic.name}-{partition[1]}"
 
 
-def _exclusive(broker: Broker, group: ConsumerGroup | StreamsGroup, member_id: str) -> list[str]:
+def _exclusive(broker: Broker, group: ConsumerGroup | StreamsGroup, member_id: str, *, moved: bool) -> list[str]:
     """The names of the partitions or tasks of a member that no other member may have."""
     current = group.assignments[member_id]
     partitions = [*current.assigned, *current.revoking]
@@ -37,17 +38,22 @@ def _exclusive(broker: Broker, group: ConsumerGroup | StreamsGroup, member_id: s
         [f"task {name}_{index}" for name, indexes in by_subtopology(partitions, role) for index in indexes]
         for role in (ACTIVE, STANDBY)
     )
+    if moved:
+        return active
     return active + [f"{name} in {group.members[member_id].process.process_id}" for name in active + standby]
 
 
-def partitions_have_one_owner(broker: Broker) -> None:
-    """`released_before_given` in the model."""
+def partitions_have_one_owner(broker: Broker, moved: Container[str] = ()) -> None:
+    """`released_before_given` in the model.
+
+    In the streams groups of `moved`, a member has changed its process. As in Kafka it keeps its tasks, so a process may have one twice.
+    """
     for group in broker.groups.groups.values():
         if not isinstance(group, (ConsumerGroup, StreamsGroup)):
             continue
         owners: dict[str, str] = {}
         for member_id in group.assignments:
-            for name in _exclusive(broker, group, member_id):
+            for name in _exclusive(broker, group, member_id, moved=group.group_id in moved):
                 other = owners.setdefault(name, member_id)
                 if other != member_id:
                     text = f"group {group.group_id}: {name} has two owners, {other} and {member_id}"

@@ -14,6 +14,7 @@ import attrs
 
 from tautolog.campaign.checks.observer import Node, Observer, Replica, Rule, around
 from tautolog.core.backlog import RETRY_MS
+from tautolog.core.controller import partitions
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.log import work
@@ -69,7 +70,7 @@ class Progress(Rule):
         self._heartbeats: dict[tuple[Node, int], int] = {}
 
     def watch(self, node: Node) -> None:
-        """Count the heartbeats that this controller gets."""
+        """Count the heartbeats that this controller gets, and observe its periodic election."""
         self._clocks[node] = _Clock()
 
         def heartbeat(heartbeat: Callable[..., Any], body: Any, *rest: Any) -> Any:
@@ -77,6 +78,7 @@ class Progress(Rule):
             return heartbeat(body, *rest)
 
         around(node.broker.brokers, "heartbeat", heartbeat)
+        around(node.broker.partitions, "_balance", partial(self._balance, node))
 
     def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:
         """Count the time."""
@@ -206,18 +208,24 @@ class Progress(Rule):
                     config("broker.session.timeout.ms"),
                 )
         active = [known.node_id for known in image.brokers.values() if known.active]
-        balances = broker.config.get_bool("auto.leader.rebalance.enable")
         for topic in image.topics.values():
             for index, state in enumerate(topic.partitions):
-                first = state.replicas[0]
-                if state.leader == first:
-                    continue
-                name = f"{topic.name}-{index} in the epochs {state.leader_epoch} and {quorum.epoch}"
                 if state.leader < 0 and any(one in active for one in (*state.isr, *state.elr)):
-                    yield f"{name} has an eligible replica and no leader", 0
-                elif balances and first in state.isr and first in active:
-                    limit_ms = 1000 * config("leader.imbalance.check.interval.seconds")
-                    yield f"{name} does not get its preferred leader", limit_ms
+                    yield f"{topic.name}-{index} has an eligible replica and no leader in epoch {state.leader_epoch}", 0
+
+    def _balance(self, node: Node, balance: Callable[[], None]) -> None:
+        """The periodic election gives each partition its preferred leader, unless there are too many for one step."""
+        image = node.broker.controller.image
+        wanted = [
+            (f"{topic.name}-{index}", state)
+            for topic in image.topics.values()
+            for index, state in enumerate(topic.partitions)
+            if state.leader != (first := state.replicas[0]) and first in state.isr and image.brokers[first].active
+        ]
+        balance()
+        for name, state in () if self._clocks[node].refused else wanted[: partitions.AT_ONCE]:
+            if state.leader != state.replicas[0]:
+                node.fail(f"{name} does not get its preferred leader", Guarantee.PROGRESS)
 
 
 def _is_disk_error(text: str) -> bool:
@@ -287,7 +295,7 @@ def _of_coordinators(node: Node, config: Callable[[str], int]) -> Iterator[_Due]
             continue
         since_ms = getattr(group, "state_since_ms", None) or 0
         retention_ms = 60_000 * config("offsets.retention.minutes")
-        offsets = [one for partitions in group.offsets.values() for one in partitions.values()]
+        offsets = [one for of_topic in group.offsets.values() for one in of_topic.values()]
         ends = [one.expires_ms or max(since_ms, one.timestamp_ms) + retention_ms for one in offsets]
         if not ends or min(ends) <= now_ms:
             text = f"group {name}, empty since {since_ms or getattr(group, 'epoch', 0)}, keeps {len(ends)} offsets and does not expire"

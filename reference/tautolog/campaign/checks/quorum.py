@@ -38,7 +38,7 @@ from tautolog.core.messages import (
     update_features,
 )
 from tautolog.core.messages.add_raft_voter import AddRaftVoterRequest
-from tautolog.core.messages.fetch import FetchRequest
+from tautolog.core.messages.fetch import FetchRequest, FetchResponse
 from tautolog.core.messages.remove_raft_voter import RemoveRaftVoterRequest
 from tautolog.core.messages.vote import VoteRequest, VoteResponse
 from tautolog.core.node import CONTROLLERS, Call
@@ -240,6 +240,7 @@ class MetadataLog(Rule):
             return
         last = own.at(offset - 1)
         if last is not None and last.epoch != wanted.last_fetched_epoch:
+            asked.notes[self] = last.epoch
             return
         voter = follower.node_id, wanted.replica_directory_id
         reported = self._reported.setdefault((node, quorum.epoch), {})
@@ -251,6 +252,14 @@ class MetadataLog(Rule):
             if copy.has(last) and follower.disk.number == follower.disk_number and not copy.is_durable(offset):
                 text = f"controller {follower.node_id} reports the metadata below offset {offset} before it is synced"
                 node.fail(text, Guarantee.METADATA_SURVIVES)
+
+    def answered(self, node: Node, asked: Asked, answer: FetchResponse) -> None:
+        """A follower whose log differs is told so."""
+        if self in asked.notes and answer.responses:
+            data, wanted = answer.responses[0].partitions[0], asked.body.topics[0].partitions[0]
+            if not data.error_code and data.diverging_epoch.end_offset < 0 and data.snapshot_id.end_offset < 0:
+                text = f"the metadata before offset {wanted.fetch_offset} has epoch {asked.notes[self]}, but a follower with"
+                node.fail(f"{text} epoch {wanted.last_fetched_epoch} there may continue", Guarantee.METADATA_SURVIVES)
 
     def _advance(self, node: Node, advance: Callable[[int], None], offset: int) -> None:
         quorum = node.broker.quorum

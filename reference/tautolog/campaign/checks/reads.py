@@ -21,7 +21,9 @@ from tautolog.core.messages.list_offsets import (
     ListOffsetsResponse,
 )
 from tautolog.core.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse
+from tautolog.core.messages.share_fetch import ShareFetchRequest, ShareFetchResponse
 from tautolog.core.node import CONTROLLERS
+from tautolog.core.records.batch import batches, parse
 from tautolog.sim.guarantees import Guarantee
 
 _READ_COMMITTED: Final = 1
@@ -79,6 +81,7 @@ class Fetches(Rule):
             for data in topic.partitions
         }
         empty = not any(data.records for data in parts.values())
+        _check_sizes(node, asked.body, positions, parts)
         for key, wanted in positions.items():
             replica, data = _replica(node, key), parts.get(key)
             if replica is None:
@@ -125,6 +128,20 @@ def _stable_offsets(replica: Replica) -> tuple[int, int]:
 def _readable(replica: Replica, offset: int, *, committed: bool) -> bool:
     end = _stable_offsets(replica)[0] if committed else replica.high_watermark
     return offset >= replica.start and replica.index(offset) < replica.index(end)
+
+
+def _check_sizes(
+    node: Node, body: FetchRequest, positions: _Positions, parts: dict[tuple[str | bytes, int], PartitionData]
+) -> None:
+    """Only the first batch of an answer may be larger than the limits (KIP-74)."""
+    total = 0
+    for key, data in parts.items():
+        size = len(data.records or b"")
+        if size and key in positions:
+            limit = min(positions[key].partition_max_bytes, body.max_bytes - total)
+            if size > limit and (total or parse(data.records or b"").size < size):
+                node.fail(f"a fetch gets {size} bytes of a partition, but has room for {limit}", Guarantee.READS)
+            total += size
 
 
 def _check_refusal(replica: Replica, wanted: FetchPartition, data: PartitionData) -> None:
@@ -176,6 +193,46 @@ def _check_records(replica: Replica, offset: int, data: PartitionData, *, commit
             if aborted != (batch.producer_id in skipped):
                 told = "an aborted batch as committed" if aborted else "a committed batch as aborted"
                 replica.fail(f"a fetch at offset {offset} gets {told}, at {entry.base}", Guarantee.ATOMIC_TRANSACTIONS)
+
+
+class ShareFetches(Rule):
+    """Checks the records that a member of a share group acquires. The model `share` checks their states."""
+
+    requests = (ShareFetchRequest,)
+
+    def received(self, node: Node, asked: Asked) -> None:
+        """The config of the group may change while the fetch waits."""
+        asked.notes[self] = _isolation_level(node, asked)
+
+    def answered(self, node: Node, asked: Asked, answer: ShareFetchResponse) -> None:
+        """They are committed, and the answer contains them."""
+        level = _isolation_level(node, asked)
+        for topic in answer.responses:
+            for data in topic.partitions:
+                replica = node.replica("", data.partition_index, topic.topic_id)
+                if replica is not None and replica.leads and data.acquired_records and asked.notes[self] == level:
+                    _check_acquired(replica, data, committed=level == "read_committed")
+
+
+def _isolation_level(node: Node, asked: Asked) -> object:
+    return node.broker.share_fetches.leader.setting(asked.body.group_id or "", "share.isolation.level")
+
+
+def _check_acquired(replica: Replica, data: Any, *, committed: bool) -> None:
+    end = _stable_offsets(replica)[1] if committed else replica.high_watermark
+    sent = {batch.base_offset for batch in batches(data.records or b"")}
+    for acquired in data.acquired_records:
+        what = f"a member acquires the offsets {acquired.first_offset} to {acquired.last_offset}"
+        if acquired.last_offset >= end:
+            replica.fail(f"{what}, but may read only below {end}", Guarantee.READS)
+        for entry in replica.entries[replica.index(acquired.first_offset) :]:
+            if entry.base > acquired.last_offset:
+                break
+            transaction = replica.transaction_at.get(entry.base)
+            hidden = committed and transaction is not None and transaction.aborted
+            if not entry.batch.is_control and entry.batch.record_count and hidden == (entry.base in sent):
+                problem = "gets the aborted batch" if hidden else "does not get the batch"
+                replica.fail(f"{what}, and {problem} at {entry.base}", Guarantee.READS)
 
 
 class Lookups(Rule):

@@ -18,7 +18,7 @@ from tautolog.campaign.checks.observer import Asked, Node, Observer, Replica, Ru
 from tautolog.core.control import METADATA_TOPIC_ID
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest
 from tautolog.core.metadata.records import PartitionChangeRecord
-from tautolog.core.node import CONTROLLERS
+from tautolog.core.node import CONTROLLERS, Call
 from tautolog.core.partition.partition import Partition
 from tautolog.sim.guarantees import Guarantee
 
@@ -199,6 +199,18 @@ class Replication(Rule):
                 (leader or replica).fail(f"{text} may be elected and {problem}", guarantee)
 
     # followers
+
+    def calling(self, node: Node, call: Call) -> None:
+        """A follower names the end of its log and the epoch of its last record, so that the leader can compare the logs (KIP-101)."""
+        for topic in call.body.topics if type(call.body) is FetchRequest else ():
+            for wanted in topic.partitions:
+                replica = node.replica("", wanted.partition, topic.topic_id)
+                last = replica and replica.at(replica.end - 1)
+                if replica and last and (wanted.fetch_offset, wanted.last_fetched_epoch) != (last.end, last.epoch):
+                    text = f"a follower fetches at offset {wanted.fetch_offset} after epoch {wanted.last_fetched_epoch}"
+                    replica.fail(
+                        f"{text}, but its log ends at {last.end} in epoch {last.epoch}", Guarantee.REPLICAS_AGREE
+                    )
 
     def received(self, node: Node, asked: Asked) -> None:
         """Remember the positions that count before the fetch of a follower."""

@@ -5,15 +5,17 @@ from __future__ import annotations
 from typing import Final
 
 from tautolog.campaign.checks import Check
+from tautolog.campaign.checks.appends import Appends, Checksums
 from tautolog.campaign.checks.cleanup import Compaction, Recovery, Retention
 from tautolog.campaign.checks.confirmations import CoordinatorAnswers, ProducedRecords
 from tautolog.campaign.checks.controller import Decisions
 from tautolog.campaign.checks.groups import GroupRecords, Members
 from tautolog.campaign.checks.observer import Observer
+from tautolog.campaign.checks.offsets import CommittedOffsets, OffsetExpiry
 from tautolog.campaign.checks.producers import Sequences
 from tautolog.campaign.checks.progress import Progress
 from tautolog.campaign.checks.quorum import ControllerAnswers, Elections, MetadataLog
-from tautolog.campaign.checks.reads import Fetches, Lookups
+from tautolog.campaign.checks.reads import Fetches, Lookups, ShareFetches
 from tautolog.campaign.checks.replication import Replication
 from tautolog.campaign.checks.transactions import Transactions
 from tautolog.campaign.swarm.features import Mix
@@ -21,10 +23,13 @@ from tautolog.campaign.swarm.features import Mix
 RULES: Final = (
     Decisions,  # it notes the unclean elections
     Replication,  # the others use the committed records that it collects
+    Appends,
+    Checksums,
     Retention,
     Compaction,
     Recovery,
     Fetches,
+    ShareFetches,
     Lookups,
     ProducedRecords,
     CoordinatorAnswers,
@@ -32,6 +37,8 @@ RULES: Final = (
     Transactions,
     Members,
     GroupRecords,
+    CommittedOffsets,
+    OffsetExpiry,
     Elections,
     MetadataLog,
     ControllerAnswers,

@@ -1,0 +1,155 @@
+"""The committed offsets of a group are those in the log of its coordinator.
+
+* A commit that succeeds has written its offsets.
+* OffsetFetch gets the newest offset that is not in an open or aborted transaction. With `require_stable`, it waits for an open one.
+* An offset is deleted only by a request, with its topic, or when nobody has needed it for `offsets.retention.minutes` (KIP-211).
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from tautolog.campaign.checks.confirmations import coordinator_log
+from tautolog.campaign.checks.logs import Entry
+from tautolog.campaign.checks.observer import Asked, Node, Observer, Replica, Rule
+from tautolog.core.groups.classic.group import ClassicGroup, GroupState
+from tautolog.core.groups.classic.subscription import topics_of
+from tautolog.core.groups.epoch_group import EpochGroup
+from tautolog.core.groups.group import CONSUMER, CommittedOffset, Group
+from tautolog.core.groups.loading import read_key
+from tautolog.core.groups.records import OffsetKey, offset_key, read_offset
+from tautolog.core.messages.delete_groups import DeleteGroupsRequest
+from tautolog.core.messages.offset_commit import OffsetCommitRequest
+from tautolog.core.messages.offset_delete import OffsetDeleteRequest
+from tautolog.core.messages.offset_fetch import OffsetFetchRequest
+from tautolog.core.metadata.image import Topic
+from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.sim.guarantees import Guarantee
+
+_GROUPS_SINCE: Final = 8
+
+
+class CommittedOffsets(Rule):
+    """Compares the answers about offsets with the records."""
+
+    requests = (OffsetCommitRequest, OffsetFetchRequest)
+
+    def handled(self, node: Node, asked: Asked) -> None:
+        """Remember the ends of the logs. An answer is checked only if they are the same later, and no topic has changed."""
+        asked.notes[self] = _version(node)
+
+    def answered(self, node: Node, asked: Asked, answer: Any) -> None:
+        """Check each partition that has no error."""
+        body = asked.body
+        if asked.notes[self] != _version(node):
+            return
+        if isinstance(body, OffsetCommitRequest):
+            wanted = {
+                (_topic(node, topic), part.partition_index): part.committed_offset
+                for topic in body.topics
+                for part in topic.partitions
+            }
+            for topic in answer.topics:
+                for part in topic.partitions:
+                    key = _topic(node, topic), part.partition_index
+                    if not part.error_code and key in wanted:
+                        _compare(node, body.group_id, *key, wanted[key], "a commit confirms")
+            return
+        for group in answer.groups if asked.version >= _GROUPS_SINCE else [answer]:
+            group_id = getattr(group, "group_id", body.group_id)
+            for topic in () if group.error_code else group.topics:
+                for part in topic.partitions:
+                    if not part.error_code:
+                        place = node, group_id, _topic(node, topic), part.partition_index
+                        _compare(*place, part.committed_offset, "OffsetFetch gets", stable=body.require_stable)
+
+
+def _version(node: Node) -> list[int]:
+    ends = [replica.log.end_offset for (topic, _), replica in node.replicas.items() if topic == OFFSETS_TOPIC]
+    return [node.broker.metadata.end_offset, *ends]
+
+
+def _topic(node: Node, named: Any) -> Topic | None:
+    image = node.broker.image
+    return image.topics.get(named.name) or image.by_id.get(getattr(named, "topic_id", b""))
+
+
+def _compare(
+    node: Node, group_id: str, topic: Topic | None, index: int, offset: int, what: str, *, stable: bool = False
+) -> None:
+    replica = coordinator_log(node, OFFSETS_TOPIC, group_id)
+    if replica is None or topic is None:
+        return
+    stored, pending = _stored(replica, offset_key(group_id, topic.name, index))
+    right = -1 if stored is None or (any(stored.topic_id) and stored.topic_id != topic.topic_id) else stored.offset
+    text = f"group {group_id}: {what} offset {offset} of {topic.name}-{index}"
+    if stable and pending:
+        node.fail(f"{text} as stable, but an open transaction has another one", Guarantee.ATOMIC_TRANSACTIONS)
+    if offset != right:
+        node.fail(f"{text}, but the log has {right}", Guarantee.COMMITTED_OFFSETS)
+
+
+def _stored(replica: Replica, key: bytes) -> tuple[CommittedOffset | None, bool]:
+    """The valid offset with this key, and whether an open transaction has a later one."""
+    pending = False
+    for entry in reversed(replica.entries):
+        for record in reversed(entry.records):
+            if record.key == key:
+                transaction = replica.transaction_at.get(entry.base)
+                if transaction is None or (transaction.marker is not None and not transaction.aborted):
+                    return None if record.value is None else read_offset(record.value), pending
+                pending = pending or transaction.marker is None
+    return None, pending
+
+
+class OffsetExpiry(Rule):
+    """Checks each tombstone of an offset."""
+
+    requests = (DeleteGroupsRequest, OffsetDeleteRequest)
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._deleting: dict[Asked, list[str]] = {}
+
+    def received(self, node: Node, asked: Asked) -> None:  # noqa: ARG002  # any coordinator may get the request
+        """A request to delete allows tombstones until it is answered."""
+        body = asked.body
+        self._deleting[asked] = body.groups_names if isinstance(body, DeleteGroupsRequest) else [body.group_id]
+
+    def answered(self, node: Node, asked: Asked, answer: Any) -> None:  # noqa: ARG002  # see `received`
+        """See `received`."""
+        del self._deleting[asked]
+
+    def appending(self, replica: Replica, entry: Entry) -> None:
+        """Check the tombstones in a batch of a coordinator."""
+        if replica.committed.topic == OFFSETS_TOPIC:
+            for record in entry.records:
+                if record.key and record.value is None and isinstance(key := read_key(record.key), OffsetKey):
+                    self._may_delete(replica.node, key)
+
+    def _may_delete(self, node: Node, key: OffsetKey) -> None:
+        broker = node.broker
+        group = broker.groups.groups.get(key.group_id)
+        committed = group and group.offsets.get(key.topic, {}).get(key.partition)
+        if not group or not committed or (any(committed.topic_id) and committed.topic_id not in broker.image.by_id):
+            return
+        what = f"group {key.group_id} loses its offset of {key.topic}-{key.partition}"
+        if _reads(group, key.topic):
+            node.fail(f"{what}, although a member reads this topic", Guarantee.COMMITTED_OFFSETS)
+        if any(key.group_id in names for names in self._deleting.values()):
+            return
+        since_ms = committed.timestamp_ms
+        if isinstance(group, ClassicGroup) and group.protocol_type and not group.members:
+            since_ms = since_ms if group.state_since_ms is None else group.state_since_ms
+        end_ms = committed.expires_ms or since_ms + 60_000 * broker.config.get_int("offsets.retention.minutes")
+        if broker.now.wall_ms < end_ms:
+            node.fail(f"{what} {end_ms - broker.now.wall_ms} ms before it expires", Guarantee.NO_EARLY_EXPIRY)
+
+
+def _reads(group: Group, topic: str) -> bool:
+    if isinstance(group, ClassicGroup):
+        # During a rebalance, the subscriptions of the last generation count.
+        stable = group.protocol_type == CONSUMER and group.state is GroupState.STABLE
+        metadata = [member.metadata(group.protocol_name) for member in group.members.values()]
+        return stable and any(topic in (topics_of(one) or ()) for one in metadata)
+    return isinstance(group, EpochGroup) and any(topic in member.topics for member in group.members.values())

@@ -1,0 +1,59 @@
+"""The checks of steps report a wrong step, also those of the known bugs, and change nothing in a run."""
+
+import re
+
+import attrs
+import pytest
+
+from support.injected_bugs.steps import MORE, QUICK
+from tautolog.campaign import run as runs
+from tautolog.campaign.checks import loading, steps
+from tautolog.campaign.checks.observer import Observer
+from tautolog.campaign.plans import known_bug, run_plan
+from tautolog.campaign.profiles import PROFILES
+from tautolog.campaign.swarm.features import Feature, draw_mix
+from tautolog.core.protections import Protection
+from tautolog.net.node import Fsync
+from tautolog.sim.choices import Seeded
+from tautolog_checkers import Outcome
+from tautolog_checkers.guarantees import GUARANTEES, broken_guarantee
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def only_these_checks(monkeypatch):
+    monkeypatch.setattr(loading, "checks", list)
+
+
+def run(seed, description):
+    brokers, *features = description.split()
+    mix = draw_mix(Seeded(seed), features=list(map(Feature, features)), brokers=int(brokers))
+    return runs.Run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix).execute()
+
+
+@pytest.mark.parametrize("name", [*QUICK, *(pytest.param(name, marks=pytest.mark.nightly) for name in MORE)])
+def test_wrong_step_is_found_and_names_its_guarantee(monkeypatch, name):
+    bug = (QUICK | MORE)[name]
+    bug.inject(monkeypatch)
+    verdicts = (run(seed, bug.profile).verdict for seed in range(100))
+    found = next((verdict for verdict in verdicts if re.search(bug.message, verdict.reason)), None)
+    assert found is not None
+    assert broken_guarantee(found) != GUARANTEES["broker-failed"]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("name", sorted(Protection))
+def test_known_bug_is_found_and_its_protection_raises_no_alarm(monkeypatch, name):
+    plan = known_bug(name)
+    monkeypatch.setattr(runs, "BasicChecks", lambda: Observer(Fsync(plan.settings["fsync"]), steps.RULES))
+    assert run_plan(plan).outcome is Outcome.VIOLATED
+    assert run_plan(attrs.evolve(plan, without=())).outcome is Outcome.HOLDS
+
+
+def test_checks_change_nothing_in_a_run(monkeypatch):
+    description = "2 transactions consumer-group compaction retention"
+    checked = run(1, description)
+    monkeypatch.setattr(steps, "checks", lambda mix: [])
+    assert checked.outcome is Outcome.HOLDS
+    assert checked.digest == run(1, description).digest
