@@ -235,6 +235,7 @@ class Run:
             error = failure.__cause__
             named = {} if (guarantee := guarantee_of(error)) is None else {"guarantee": str(guarantee)}
             self.recorder.note(failure.process, "failed", f"{type(error).__name__}: {error}", **named)
+        self.world.freeze()
         self.recorder.close()
         return self._check()
 

@@ -179,7 +179,8 @@ class _Observer:
         if name in self._wanted:
             known = self._broker.image.brokers.get(peer_id)
             peer = None if known is None else known.endpoints[0].host
-            self._notify(name, Occurrence(self._host, peer, partition and (partition.topic, partition.index)))
+            key = None if partition is None else (partition.topic, partition.index)
+            self._notify(name, Occurrence(self._host, peer, key))
 
     def _called(self, name: str, *_: Any) -> None:
         self._report(name)

@@ -113,6 +113,12 @@ class World(Site):
         """
         return self.scheduler.run_until(self.now_ns + duration_ms * MILLISECOND, stop)
 
+    def freeze(self) -> None:
+        """Run no process again, but keep their memory for a look. Otherwise Python warns about each task that has not begun."""
+        for process in self.processes.values():
+            if process.is_alive:
+                process.loop.close()
+
     def __enter__(self) -> Self:
         return self
 
