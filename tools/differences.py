@@ -25,6 +25,11 @@ OTHERS: dict[str, list[Other]] = {
         Other("`flush.ms` without `log.flush.scheduler.interval.ms`", "works", "needs both"),
         Other("Records inside a compressed batch", "are validated if the topic is compacted", "are always validated"),
         Other("`max.decompressed.message.bytes`", "limits new records", "also stops compaction and searches by time"),
+        Other(
+            "Tombstones and transaction markers, while a replica is not in sync",
+            "stay until it is in sync again, so that it cannot miss them",
+            "are removed after `delete.retention.ms`",
+        ),
         Other("Produce without records (null)", "INVALID_RECORD", "never answers"),
         Other("One partition twice in a Produce request", "appends both batches", "appends only the second one"),
         Other(

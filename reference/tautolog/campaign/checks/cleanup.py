@@ -109,9 +109,9 @@ class Compaction(Rule):
         around(replica.log, "cleaning", partial(self._cleaning, replica))
         around(replica.log, "_replace", partial(self._replace, replica))
 
-    def _cleaning(self, replica: Replica, cleaning: Callable[[Instant], Work], now: Instant) -> Work:
+    def _cleaning(self, replica: Replica, cleaning: Callable[..., Work], now: Instant, *others: object) -> Work:
         self._began_ms[replica] = min(now.wall_ms, self._began_ms.get(replica, now.wall_ms))
-        yield from cleaning(now)
+        yield from cleaning(now, *others)
         if not replica.log.cleaner_waits:
             del self._began_ms[replica]
 

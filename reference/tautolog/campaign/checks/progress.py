@@ -104,9 +104,9 @@ class Progress(Rule):
         """Count the visits of the cleaner."""
         clock = self._clocks[replica.node]
 
-        def cleaning(cleaning: Callable[[Instant], Any], now: Instant) -> Any:
+        def cleaning(cleaning: Callable[..., Any], *arguments: Any) -> Any:
             clock.cleaned += 1
-            return cleaning(now)
+            return cleaning(*arguments)
 
         around(replica.log, "cleaning", cleaning)
         if replica.log.folder in clock.deleted:

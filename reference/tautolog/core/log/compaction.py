@@ -10,6 +10,9 @@ Records of aborted transactions are removed at once. The marker at the end of a 
 transaction, and then for `delete.retention.ms`: a consumer that has read some of the records must find the marker, too. The last marker
 of a producer stays if only this one has the producer's epoch.
 
+Tombstones and markers also stay while any replica is not in sync, for however long. Such a replica has the old value, or the records of
+the transaction. If it missed their end, it would bring a deleted key back as the leader, or commit an aborted transaction with the next one.
+
 A round is a generator that yields the cost of each part of its work, so that the broker can answer requests in between. It
 can stop at any time without loss. It writes a group of segments into one `.log.cleaned` file. When this file is
 complete and durable, it is renamed to `.log.swap`. From then on it replaces the group: in this round, or in
@@ -107,6 +110,7 @@ class Cleaner:
     """One round for the `chosen` segments of a log. `producers` are the states at the end of the log.
 
     `known_to` is the offset of the oldest snapshot of these states. It must show the end of each transaction whose marker is removed.
+    `replicated` says that all replicas have the chosen segments.
 
     `replace(old, new)` is called when a rewritten segment has replaced others on the disk, `renamed()` when it has its final name. At the end, `cleaned_to` is
     the new first dirty offset, and `without_records` has the offsets of the markers whose transactions have no batch.
@@ -122,6 +126,7 @@ class Cleaner:
         cleaned_to: int,
         end_offset: int,
         now_ms: int,
+        replicated: bool,
         producers: ProducerStates,
         known_to: int,
         replace: Callable[[list[Segment], Segment], None],
@@ -134,6 +139,7 @@ class Cleaner:
         self._config = config
         self._ends = [*(segment.base_offset for segment in chosen[1:]), end_offset]
         self._now_ms = now_ms
+        self._replicated = replicated
         self._horizon_ms = min(now_ms + config.delete_retention_ms, MAX_TIMESTAMP)
         self._producers = producers
         self._known_to = known_to
@@ -222,6 +228,10 @@ class Cleaner:
             return False
         return offset >= self._map.get(bytes(buffer[span.key_start : span.key_end]), -1)
 
+    def _has_passed(self, horizon_ms: int | None) -> bool:
+        """Whether a tombstone or a marker with this delete horizon may go."""
+        return self._replicated and horizon_ms is not None and self._now_ms >= horizon_ms
+
     def _cleaned(self, batch: Batch, chunk: Buffer) -> Steps[tuple[Buffer | None, bool]]:
         """Return the remaining part of a batch, and whether it has changed."""
         if batch.is_control:
@@ -233,7 +243,7 @@ class Cleaner:
             horizon = batch.delete_horizon_ms
             try:
                 buffer, plain = yield from _opened(chunk, batch)
-                tombstones = horizon is None or self._now_ms < horizon
+                tombstones = not self._has_passed(horizon)
                 keeps = partial(self._keeps, buffer, batch.base_offset, tombstones=tombstones)
                 cleaned = yield from cleaned_batch(buffer, plain, keeps, self._horizon_ms)
             except RecordsError:
@@ -262,7 +272,7 @@ class Cleaner:
         if horizon is None:
             return with_horizon(chunk, batch, self._horizon_ms), True
         is_known = batch.base_offset < self._known_to and not self._producers.was_aborted(batch)
-        removable = self._now_ms >= horizon and is_known and not self._producers.is_last(batch)
+        removable = self._has_passed(horizon) and is_known and not self._producers.is_last(batch)
         return (None, True) if removable else (whole, False)
 
     def _rewrite(self, group: list[Segment], end_offset: int) -> Round:

@@ -26,7 +26,7 @@ fetch.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import accumulate, pairwise
@@ -548,13 +548,14 @@ class Log:
         """Whether the cleaner cannot continue before the next sync has ended."""
         return self._rounds.waits
 
-    def cleaning(self, now: Instant) -> Work:
+    def cleaning(self, now: Instant, all_in_sync: Callable[[], bool] = lambda: True) -> Work:
         """Run the cleaner until its round has ended, or until `cleaner_waits`.
 
-        This does nothing if `cleanup.policy` does not contain `compact`, or if the dirty part of the log is too small.
+        This does nothing if `cleanup.policy` does not contain `compact`, or if the dirty part of the log is too small. `all_in_sync` says
+        whether each replica has all committed records.
         """
         try:
-            yield from self._rounds.run(partial(self._clean, now))
+            yield from self._rounds.run(partial(self._clean, now, all_in_sync))
         except (StorageError, RecordsError) as error:
             self.uncleanable = isinstance(error, RecordsError)
             self._report("warning", f"{self.folder}: compaction stopped: {error}")
@@ -563,7 +564,7 @@ class Log:
         """Do as much of `cleaning` now as a copy of `budget_bytes` costs. Return whether there is more work."""
         return any(spent > bytes_cost(budget_bytes) for spent in accumulate(self.cleaning(now))) or self.cleaner_waits
 
-    def _clean(self, now: Instant) -> Round:
+    def _clean(self, now: Instant, all_in_sync: Callable[[], bool]) -> Round:
         """Run one round of the cleaner: finish an interrupted round, then clean the segments below the recovery point."""
         for segment, following in pairwise(self._segments.copy()):
             if segment.log_path.endswith(SWAP):
@@ -591,6 +592,7 @@ class Log:
             cleaned_to=max(self._cleaned_to, self.start_offset),
             end_offset=self._bases[len(chosen)],
             now_ms=now.wall_ms,
+            replicated=all_in_sync(),
             producers=self.producers,
             known_to=min(self._snapshots.offsets, default=0),
             replace=self._replace,

@@ -107,7 +107,7 @@ class Maintenance:
         """Run one round in each log. The job ends when a round waits for a sync, and a new one continues."""
         while self._uncleaned:
             partition = self._uncleaned[0]
-            ran = yield from self._guarded(COMPACTION, partition, lambda log: log.cleaning(self._runtime.now))
+            ran = yield from self._guarded(COMPACTION, partition, partial(self._cleaning, partition))
             if ran and partition.log.cleaner_waits:
                 self._runtime.when_durable(self._clean, Durable.DATA)
                 return
@@ -115,6 +115,9 @@ class Maintenance:
                 self._skip(COMPACTION, partition, "its log is damaged")
             self._uncleaned.popleft()
         self._clean_later()
+
+    def _cleaning(self, partition: Partition, log: Log) -> Work:
+        return log.cleaning(self._runtime.now, lambda: all(node_id in partition.isr for node_id in partition.replicas))
 
     # failures
 
