@@ -7,6 +7,7 @@ are in sync.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 from tautolog.campaign import sharing
 from tautolog.campaign.applications import FinalReader, MemberApplication
@@ -27,7 +28,9 @@ class Ending:
         self.nemesis = nemesis
         self.world = participants.world
         self.shared = participants.shared
-        self._reading = {"auto_offset_reset": "earliest", "committed_only": committed_only}
+        self._gone: set[str] = set()
+        """The machines that are dead or cut off, and are not waited for."""
+        self._reading: dict[str, Any] = {"auto_offset_reset": "earliest", "committed_only": committed_only}
 
     def run(self) -> list[str]:
         """End the faults and wait. Return what has not finished."""
@@ -84,12 +87,9 @@ class Ending:
     def _senders_rest(self) -> list[str]:
         """The producers with sends that have no result, or that may still arrive on an old connection."""
         waiting = []
+        brokers = [broker.name for broker in self.participants.brokers if broker.name not in self._gone]
         for process in self.participants.senders:
-            connections = [
-                one
-                for broker in self.participants.brokers
-                for one in self.world.network.between(process.host, broker.name)
-            ]
+            connections = [one for name in brokers for one in self.world.network.between(process.host, name)]
             if process.node is not None and process.node.open:
                 waiting.append(f"{process.host} has sends open")
             elif any(one.forward.under_way and not one.forward.dead for one in connections):

@@ -9,6 +9,7 @@ from traceback import walk_stack
 
 import pytest
 
+from tautolog.campaign.ending import Ending
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.core import channel
@@ -87,7 +88,7 @@ class Bugs:
 def test_guarantees_hold_with_exceptions_at_random_places(profile, seed, monkeypatch, contained):
     monkeypatch.setattr(Driver, "contain", lambda *_: None)
     # Only a run without faults must have no timeout. An exception is a fault: the request that it interrupts may get no answer.
-    monkeypatch.setattr(Run, "_timed_out", lambda _: [])
+    monkeypatch.setattr(Ending, "_timed_out", lambda _: [])
     run = Run(Seeded(seed), PROFILES[profile], Fsync.ALWAYS, seed=seed)
     bugs = Bugs(run, seed)
     try:

@@ -64,7 +64,11 @@ def rules_of(mix: Mix) -> str:
     """The rules of the checkers for a mix. They allow only what Kafka allows with these features."""
     rules = "simulated-transactions" if mix.transactions else "simulation"
     # a group that has lost its offsets begins again; a check in the brokers says whether it was allowed to lose them
-    return f"{rules},allow=committed-offset-regression+nonmonotonic-poll" if Feature.GROUP_EXPIRY in mix else rules
+    return (
+        f"{rules},allow=committed-offset-regression+consumed-twice+nonmonotonic-poll"
+        if Feature.GROUP_EXPIRY in mix
+        else rules
+    )
 
 
 def _in_rack(make_broker: Callable[..., Broker], *arguments: Any, **options: Any) -> Broker:

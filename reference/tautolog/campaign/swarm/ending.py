@@ -83,7 +83,6 @@ class SwarmEnding(Ending):
         super().__init__(participants, nemesis, committed_only=participants.mix.transactions)
         self._swarm = participants
         self._mix = participants.mix
-        self._gone: set[str] = set()
         timeouts = {"request_timeout_ms": 3 * self._mix.timeout_ms}
         self._reading |= timeouts
         self._prober = self._start("last-producer", Producer, _Prober, **timeouts)

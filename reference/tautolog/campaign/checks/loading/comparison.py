@@ -69,7 +69,7 @@ class Comparison:
             return self._tables(live, loaded)
         kind: Any = type(live)
         if isinstance(live, list | tuple | deque) and not hasattr(live, "_fields"):
-            comparable = isinstance(loaded, kind) or isinstance(live, type(loaded))
+            comparable = loaded is not _ABSENT and (isinstance(loaded, kind) or isinstance(live, type(loaded)))
             return self._sequences(live, loaded) if comparable else Difference("", live, loaded)
         if kind is type(loaded) and not isinstance(live, Enum) and (_fields(kind) or hasattr(live, "__dict__")):
             return self._objects(live, loaded)
