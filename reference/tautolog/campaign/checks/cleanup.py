@@ -85,10 +85,11 @@ class Retention(Rule):
                 if leader is None or part.error_code or len(wanted) > 1:  # with several, the ISR may have changed since
                     continue
                 for node_id in leader.partition.isr:
-                    replica = self.observer.nodes[node_id].replicas.get(key)
-                    same = replica is not None and replica.committed is leader.committed
-                    if same and replica and replica.leader_epoch == leader.leader_epoch and replica.start < wanted[key]:
-                        text = f"the deletion below {wanted[key]} is confirmed, but replica {node_id} starts at {replica.start}"
+                    member = self.observer.nodes[node_id].replicas.get(key)
+                    if member is None or member.committed is not leader.committed:
+                        continue
+                    if member.leader_epoch == leader.leader_epoch and member.start < wanted[key]:
+                        text = f"the deletion below {wanted[key]} is confirmed, but replica {node_id} starts at {member.start}"
                         leader.fail(text, Guarantee.CONFIRMED_IS_COMMITTED)
 
 

@@ -92,7 +92,7 @@ class Transactions(Rule):
         batch = entry.batch
         if replica.committed.topic == TRANSACTIONS_TOPIC:
             last = self._last(replica, entry.records[0].key)
-            self._check_change(replica, last and self._state(last), self._state(entry))
+            self._check_change(replica, self._state(last) if last else None, self._state(entry))
         elif self._lost or not batch.is_transactional:
             return
         elif batch.is_control:
@@ -119,7 +119,7 @@ class Transactions(Rule):
         for producer_id in {new.producer_id, new.next_producer_id} - {-1}:
             if old is None or producer_id not in {old.producer_id, old.next_producer_id}:
                 self._give_out(node, producer_id, name)
-        if new.state not in _NEXT[old and old.state]:
+        if new.state not in _NEXT[old.state if old else None]:
             text = f"transaction {name} goes from {old and old.state.title} to {new.state.title}"
             node.fail(text, Guarantee.ATOMIC_TRANSACTIONS)
         if old is None or old.producer_id != new.producer_id:
