@@ -90,7 +90,8 @@ class Replica(LogCopy):
         if self.closed:
             return self
         if log.start_offset != self.start or log.end_offset != self.end:
-            if log.end_offset == self.end and partition.leader_epoch == self.leader_epoch:
+            # A follower that has discarded all its segments has a new high watermark, too, but has not committed their batches.
+            if log.end_offset == self.end and partition.leader_epoch == self.leader_epoch and log.segments:
                 self._commit()  # while the copy still has the batches
             for rule in hooks["removing"]:
                 rule(self)

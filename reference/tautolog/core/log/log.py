@@ -415,6 +415,8 @@ class Log:
     def _producers_at(self, offset: int) -> ProducerStates:
         if not self.producers.producers and not self.producers.aborted:
             return ProducerStates()
+        if offset == self.end_offset:
+            return self.producers
         return finish(replay_producers(self._storage, self.folder, self._segments, offset, self._written))
 
     def _cut(self, offset: int) -> None:
@@ -443,7 +445,25 @@ class Log:
             segment.cut(position, end)
         self.high_watermark = min(self.high_watermark, end)
         self._cleaned_to = min(self._cleaned_to, end)
+        if not kept and self.recovery_point < end:  # a recovery would need batches of the removed segments
+            self._write_checkpoint(self._scanning_from(end, lambda: producers))
         self._snapshots.remove_old(self.end_offset, self._written.snapshot)
+
+    def _scanning_from(self, base: int, states: Callable[[], ProducerStates]) -> Checkpoint:
+        """Return a checkpoint that needs no segment below `base`, and save the `states` of the producers there (KIP-360).
+
+        Without them, a recovery would forget these producers, and the log would accept their repeated batches again. But a full disk
+        or a damaged segment must not prevent a deletion.
+        """
+        snapshot = -1
+        if self.producers.producers or self.producers.aborted:
+            try:
+                self._snapshots.write(base, states())
+                snapshot = base
+            except StorageError as error:
+                self._report("warning", f"{self.folder}: a crash would lose the producers below offset {base}: {error}")
+        self.producers.changed |= bool(self._snapshots.offsets)  # the newest snapshot is no longer that of the end
+        return self._written.scanning_from(base, snapshot=snapshot)
 
     def restart_at(self, offset: int, then: Action | None = None) -> None:
         """Remove everything.
@@ -517,13 +537,14 @@ class Log:
 
         The first `count` segments are below it, and are deleted when the new start is durable.
         """
-        written = self._written
+        written, tidy = self._written, lambda: None
         if count:
             self._rounds.stop()
             base = self._bases[count]
             if written.segment < base:  # the recovery point must not be in a deleted segment
                 self._planned = None
-                written = written.scanning_from(base, snapshot=-1)
+                written = self._scanning_from(base, partial(self._producers_at, base))
+                tidy = partial(self._snapshots.remove_below, base)
         before = self.start_offset
         self.start_offset = offset
         try:
@@ -539,7 +560,7 @@ class Log:
         if count:
             gone = self._segments[:count]
             self._install(self._segments[count:])
-            self._dropped.add(gone)
+            self._dropped.add(gone, tidy)
 
     # compaction
 

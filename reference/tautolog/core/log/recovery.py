@@ -42,18 +42,24 @@ def replay_producers(
     """Build the states of all producers at `end_offset`, from the best snapshot and the batches after it.
 
     No producer has changed between the snapshot of a `checkpoint` and its recovery point, so these batches are not read.
+
+    A snapshot is useless if batches after it are deleted. A transaction would stay open for ever if its marker was among them.
     """
+    starts = [segment.base_offset for segment in segments]
+    first = starts[0] if starts else end_offset
+    point = checkpoint or Checkpoint()
     states = ProducerStates()
     snapshot = -1
     for offset in reversed(offsets_of(storage.list(folder), SNAPSHOT)):
         path = file_name(folder, offset, SNAPSHOT)
-        if offset <= end_offset and (yield from states.loading(storage.read(path, 0, storage.size(path)))):
+        current_to = max(offset, point.recovery_point) if offset == point.snapshot else offset
+        usable = offset <= end_offset and current_to >= first
+        if usable and (yield from states.loading(storage.read(path, 0, storage.size(path)))):
             snapshot = offset
             break
     from_offset = max(snapshot, 0)
-    if checkpoint is not None and checkpoint.snapshot == snapshot and checkpoint.recovery_point <= end_offset:
-        from_offset = max(from_offset, checkpoint.recovery_point)
-    starts = [segment.base_offset for segment in segments]
+    if point.snapshot == snapshot and point.recovery_point <= end_offset:
+        from_offset = max(from_offset, point.recovery_point)
     for segment in segments[max(bisect_right(starts, from_offset) - 1, 0) :]:
         for _, batch, chunk in segment.walk(from_offset):
             if batch.last_offset >= end_offset:
@@ -96,7 +102,10 @@ class Recovery:
         self.start_offset = self.checkpoint.start_offset
         if known is None and bases:
             self.start_offset = self._start_without_checkpoint(bases[0], names)
-        yield from self._find_segments(self._usable(bases), names)
+        # The batches after the recovery point change the producers, even if they are below the start.
+        needed_from = self.start_offset if known is None else min(self.start_offset, known.segment)
+        self._remove_void_snapshots(names)
+        yield from self._find_segments(self._usable(bases), names, needed_from)
         yield from self._read_producers(names)
         if self.segments:
             starts = [segment.base_offset for segment in self.segments]
@@ -110,8 +119,11 @@ class Recovery:
             yield from self._read_epochs(names, [])
         if self.end_offset < self.start_offset or not self.segments:
             self._remove_all()
-        if self.end_offset < self._states_from:
-            self.producers = yield from replay_producers(self._storage, self._folder, self.segments, self.end_offset)
+        first_offset = self.segments[0].base_offset if self.segments else self.end_offset
+        if self.end_offset < self._states_from or (self._states_from < first_offset and self.producers.producers):
+            self.producers = yield from replay_producers(
+                self._storage, self._folder, self.segments, self.end_offset, self.checkpoint
+            )
         self.epochs.truncate_from_end(self.end_offset)
         self.epochs.truncate_from_start(self.start_offset)
         self._keep_snapshots(offsets_of(names, SNAPSHOT))
@@ -147,10 +159,12 @@ class Recovery:
     def _usable(self, bases: list[int]) -> list[int]:
         """Return the segments to recover. Without its first segment, a log is not used or has lost data."""
         point = self.checkpoint
-        if bases and bases[-1] < self.start_offset == point.recovery_point == point.segment:
-            for base in bases:  # all records were removed, and none was appended since
-                self._storage.remove(file_name(self._folder, base, LOG))
-            return []
+        if point.segment <= self.start_offset and point.segment not in bases and not point.position:
+            # The scan begins with a segment that got no record yet, or was never synced. The earlier ones are deleted.
+            for base in bases:
+                if base < point.segment:
+                    self._storage.remove(file_name(self._folder, base, LOG))
+            bases = [base for base in bases if base > point.segment]
         if not bases or bases[0] <= self.start_offset:
             return bases
         if bases[0] <= self.checkpoint.recovery_point:
@@ -164,7 +178,15 @@ class Recovery:
         self._cut = True
         return []
 
-    def _find_segments(self, bases: list[int], names: list[str]) -> Work:
+    def _remove_void_snapshots(self, names: list[str]) -> None:
+        """If the checkpoint knows no producers, earlier snapshots are from records that the log has given up."""
+        if self.checkpoint.snapshot < 0 < self.checkpoint.recovery_point:
+            for offset in offsets_of(names, SNAPSHOT):
+                if offset <= self.checkpoint.recovery_point:
+                    self._storage.remove(file_name(self._folder, offset, SNAPSHOT))
+                    names.remove(f"{offset:020d}{SNAPSHOT}")
+
+    def _find_segments(self, bases: list[int], names: list[str], needed_from: int) -> Work:
         indexed, kept = set(offsets_of(names, INDEX)) & set(offsets_of(names, TIMEINDEX)), set(bases)
         for suffix in (INDEX, TIMEINDEX):
             for base in offsets_of(names, suffix):
@@ -179,7 +201,7 @@ class Recovery:
                 interval=self._config.index_interval_bytes,
                 now_ms=self._now.wall_ms,
             )
-            if following is not None and following <= self.start_offset:
+            if following is not None and following <= needed_from:
                 segment.remove()  # its deletion was not complete before the crash
             else:
                 segment.found(self._storage.size(segment.log_path), indexed=base in indexed)
@@ -193,7 +215,11 @@ class Recovery:
         if offset < 0:
             return
         name = f"{offset:020d}{SNAPSHOT}"
-        if name not in names or not (yield from self.producers.loading(self._read(name))):
+        if name not in names and offset == self.checkpoint.segment <= self.start_offset:
+            # A deletion writes both files before one sync, so a power cut can keep only the checkpoint.
+            self._report("info", f"{self._folder}: the producers of the records below offset {offset} are forgotten")
+            self.producers.changed = True
+        elif name not in names or not (yield from self.producers.loading(self._read(name))):
             self._report("warning", f"{self._folder}/{name} is missing or damaged: producers are read from the log")
             self._states_from = 2**63  # build all states when the end of the log is known
 
@@ -300,7 +326,7 @@ class Recovery:
     def _remove_all(self) -> None:
         """No record is left. The next record gets an offset that was never used."""
         end = max(self.start_offset, self.checkpoint.recovery_point)
-        if self.checkpoint.recovery_point > self.start_offset or self.segments:
+        if self.checkpoint.recovery_point > self.start_offset:
             self._report("error", f"{self._folder}: everything below offset {end} is lost")
         for segment in reversed(self.segments):
             segment.remove()

@@ -36,6 +36,11 @@ class Snapshots:
         self.remove(offset for offset in self.offsets if offset not in kept)
         self.offsets = kept
 
+    def remove_below(self, first_offset: int) -> None:
+        """Delete the snapshots that the log cannot continue, because its first segment begins later."""
+        self.remove(offset for offset in self.offsets if offset < first_offset)
+        self.offsets = [offset for offset in self.offsets if offset >= first_offset]
+
     def remove(self, offsets: Iterable[int]) -> None:
         """Delete the files of these offsets."""
         for offset in offsets:

@@ -110,7 +110,8 @@ class LogsLoad(Check):
     def _check_recovery(self, broker: Broker, disk: SimDisk, partition: Partition) -> Log:
         live = partition.log
         loaded = recovered(broker, live, disk.copy(live.folder), name_of(live))
-        found = self._recoveries.difference(partition, live, loaded)
+        # A deletion goes on without a snapshot if the disk refuses it.
+        found = self._recoveries.difference(partition, live, loaded, same_files=live._written.snapshot >= 0)
         _report(broker, live, found or _EXACT.difference(*_checkpoints(live, loaded)), "after a recovery")
         return loaded
 

@@ -1,7 +1,7 @@
 """The part of the producer states that two logs with the same batches must have in common.
 
-Two things depend on the history of a replica. Each one forgets idle producers at its own time. And a log that has deleted segments knows
-their batches only until it must scan the others again.
+Two things depend on the history of a replica. Each one forgets idle producers at its own time. And a follower that was behind the start of its
+leader's log has never seen the deleted batches.
 """
 
 # ruff: noqa: SLF001  # these checks compare private state
@@ -17,15 +17,18 @@ from tautolog.core.log.producers import Producer, ProducerStates
 
 
 def normal_states(
-    live: Log, loaded: Log, start: int, expired: Collection[int]
+    live: Log, loaded: Log, start: int, expired: Collection[int], *, same_files: bool
 ) -> tuple[dict[str, object], dict[str, object]]:
-    """Return the two values to compare, from the offset `start` on. `expired` are the producers that a replica may have forgotten."""
+    """Return the two values to compare, from the offset `start` on. `expired` are the producers that a replica may have forgotten.
+
+    `same_files` says that `loaded` was recovered from all files of `live`. Then it must know the producers of deleted batches, too.
+    """
     logs = live, loaded
     first = max((log.segments[0].base_offset if log.segments else log.start_offset) for log in logs)
     # As in Kafka, a snapshot does not say which of its markers were committed. Their outcome is final anyway.
     committed = max(offset for log in logs for offset in (log.high_watermark, *log._snapshots.offsets))
     one, other = (_normal(log.producers, expired, start, committed) for log in logs)
-    if first:
+    if first and not same_files:
         _forget_deleted(one, other, start)
     return {"producers": one}, {"producers": other}
 

@@ -139,18 +139,22 @@ class Recoveries:
             if known.last_timestamp <= oldest_ms and known.current_txn_first_offset < 0:
                 self._expired.setdefault(log.folder, set()).add(producer_id)
 
-    def difference(self, partition: Partition, one: Log, other: Log) -> Difference | None:
-        """Compare two logs of this partition that were made from the same files."""
+    def difference(self, partition: Partition, one: Log, other: Log, *, same_files: bool = False) -> Difference | None:
+        """Compare two logs of this partition that were made from the same batches, or even from the `same_files`."""
         comparison = self._comparison if len(self._intervals[partition.topic_id]) == 1 else self._without_indexes
-        return comparison.difference(one, other) or self.difference_of_replicas(one, other, partition.log.start_offset)
+        return comparison.difference(one, other) or self.difference_of_replicas(
+            one, other, partition.log.start_offset, same_files=same_files
+        )
 
-    def difference_of_replicas(self, one: Log, other: Log, start_offset: int) -> Difference | None:
+    def difference_of_replicas(
+        self, one: Log, other: Log, start_offset: int, *, same_files: bool = False
+    ) -> Difference | None:
         """Compare what depends only on the batches: the leader epochs and the producers.
 
         A power cut can undo a new `start_offset`, and keep the files that lack the older epochs. The records are then deleted again.
         """
         start_offset = max(start_offset, one.start_offset)
-        states = normal_states(one, other, start_offset, self._expired.get(one.folder, ()))
+        states = normal_states(one, other, start_offset, self._expired.get(one.folder, ()), same_files=same_files)
         found = self._comparison.difference(_epochs(one, start_offset), _epochs(other, start_offset))
         return found._replace(path=f"epochs{found.path}") if found else self._comparison.difference(*states)
 
