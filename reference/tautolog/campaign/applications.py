@@ -60,6 +60,8 @@ class SharedState:
         """Whether each record of the history has its own key, so that compaction keeps it."""
         self.filled: list[TopicPartition] = []
         """The partitions that also get filler records."""
+        self.filled_to: dict[TopicPartition, int] = {}
+        """The offset of the last filler record that each of them has confirmed outside of a transaction."""
         self.restarted = False
         """Whether all brokers have started again after the workload."""
         self.quiet = False

@@ -1,6 +1,7 @@
 """Runs the plan of a campaign again. Has the plans that show known bugs.
 
-The `workload` of such a plan names the profile, the number of brokers, the clients and the duration, and for `swarm` the features. Its `settings` are `fsync`,
+The `workload` of such a plan names the profile, the number of brokers, the clients and the duration, and for `swarm` the focus and the features.
+Its `settings` are `fsync`,
 the random decisions that are `constant`, and the version of Tautolog that made the plan. They can also have `configs`, which replace configs
 of the brokers, `models`: the steps of the brokers must be steps of these models, and `members`: consumer options of members of a group.
 `checksums` do not change the run. They show which entry of a saved plan was edited.
@@ -17,7 +18,7 @@ import attrs
 from tautolog import __version__
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Result, Run
-from tautolog.campaign.swarm.features import Feature, Mix, draw_mix
+from tautolog.campaign.swarm.features import Feature, Focus, Mix, draw_mix
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.protections import Protection
@@ -30,7 +31,7 @@ from tautolog.sim.shrinking import STREAMS
 KNOWN_BUGS: Final = Path(__file__).with_name("known_bugs")
 """The folder with the plans of known bugs. The name of each file is the protection that the plan switches off."""
 SETTINGS: Final = ("fsync", "constant", "tautolog", "configs", "models", "members", "checksums")
-WORKLOAD: Final = ("profile", "brokers", "seconds", "clients", "features")
+WORKLOAD: Final = ("profile", "brokers", "seconds", "clients", "focus", "features")
 MOST_BROKERS: Final = 99
 MODELS: Final = ("quorum", "replication-elr", "groups")
 """The models that a plan can name."""
@@ -112,16 +113,24 @@ def _mix(plan: Plan, choices: Choices) -> Mix | None:
     work = plan.workload
     features = work.get("features")
     if not PROFILES[work["profile"]].swarm:
-        if features is not None:
-            raise PlanError(f"has 'features', but the profile {work['profile']} has none")
+        if features is not None or "focus" in work:
+            raise PlanError(f"has 'features' or a 'focus', but the profile {work['profile']} has none")
         return None
     if not isinstance(features, list) or any(name not in list(Feature) for name in features):
         raise PlanError(f"has a workload with wrong 'features': {features}; there are {', '.join(Feature)}")
+    focus = work.get("focus", Focus.ANY)
+    if focus not in list(Focus):
+        raise PlanError(f"has a workload with a wrong 'focus': {focus}; there are {', '.join(Focus)}")
     if plan.settings.get("members") or plan.settings.get("models"):
         raise PlanError("has 'members' or 'models', but the profile swarm has none")
     fsync = Fsync(plan.settings["fsync"])
     return draw_mix(
-        choices, fsync, features=list(map(Feature, features)), brokers=work["brokers"], seconds=work["seconds"]
+        choices,
+        fsync,
+        focus=Focus(focus),
+        features=list(map(Feature, features)),
+        brokers=work["brokers"],
+        seconds=work["seconds"],
     )
 
 

@@ -215,7 +215,7 @@ class Run:
             about["without"] = " ".join(self.without)
         rules = TRANSACTION_RULES if self.profile.transactions else RULES
         if self.mix is not None:
-            about |= {"features": sorted(self.mix.features), "configs": self.mix.settings, "limits": self._limits}
+            about |= {**self.mix.as_json(), "configs": self.mix.settings, "limits": self._limits}
             rules = rules_of(self.mix)
         self.recorder.note("cluster", "run", about)
         self.recorder.note("cluster", "rules", rules)
@@ -364,7 +364,7 @@ class Run:
                     "brokers": len(self.brokers),
                     "seconds": self.profile.seconds,
                     "clients": [process.host for process in self.participants.clients],
-                    **({} if self.mix is None else {"features": sorted(map(str, self.mix.features))}),
+                    **({} if self.mix is None else self.mix.as_json()),
                 },
                 digest=digest,
             ).with_checksums(),

@@ -28,6 +28,8 @@ class TransactionHabits:
     most_sends: int = 4
     least_pause_ms: int = 5
     most_pause_ms: int = 300
+    most_open_ms: int = 20
+    """The usual pause between the two halves of a transaction."""
     slow_ppm: int = 30_000
     slow_most_ms: int = 8000
     """A slow transaction may be open for longer than its timeout."""
@@ -113,12 +115,16 @@ class TransactionApplication(Application):
         self._transaction.begin([(stream.pick(partitions), shared.recorder.new_value()) for _ in range(count)])
         early = stream.between(0, count)
         self._transaction.send(0, early)
-        for _ in range(stream.below(3) if shared.filled else 0):
-            shared.send_filler(self.client, stream)
-        pause_ms = stream.below(habits.slow_most_ms) if stream.happens(habits.slow_ppm) else stream.below(20)
+        self._fill()
+        pause_ms = stream.below(habits.slow_most_ms if stream.happens(habits.slow_ppm) else habits.most_open_ms)
         self.client.after(pause_ms, lambda: self._finish(early))
 
+    def _fill(self) -> None:
+        for _ in range(self.stream.below(3) if self.shared.filled else 0):
+            self.shared.send_filler(self.client, self.stream)
+
     def _finish(self, early: int) -> None:
+        self._fill()
         self._transaction.send(early, len(self._transaction.sends))
         self.client.end(self.client.now, commit=not self.stream.happens(self.habits.abort_ppm))
 

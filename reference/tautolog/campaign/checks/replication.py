@@ -190,13 +190,17 @@ class Replication(Rule):
                 problem, guarantee = "has other ones", Guarantee.REPLICAS_AGREE
             elif not _has_committed(replica):
                 problem, guarantee = f"lacks some (its log ends at {replica.end})", Guarantee.RECORDS_SURVIVE
-            elif leader is not None and self.observer.always and not replica.is_durable(committed.end):
+            elif leader is not None and self._syncs(replica) and not replica.is_durable(committed.end):
                 problem, guarantee = "has not synced them", Guarantee.DURABLE
             else:
                 continue
             if node.node_id in self._electable(replica):
                 text = f"the records below offset {committed.end} are committed, but replica {node.node_id}"
                 (leader or replica).fail(f"{text} may be elected and {problem}", guarantee)
+
+    def _syncs(self, replica: Replica) -> bool:
+        """Whether a replica must sync each batch before it reports it."""
+        return self.observer.always or all(config.flush_messages == 1 for config in replica.configs)
 
     # followers
 

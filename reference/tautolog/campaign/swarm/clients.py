@@ -24,7 +24,7 @@ from tautolog.campaign.applications import (
 from tautolog.campaign.participants import Make, Participants
 from tautolog.campaign.swarm import settings
 from tautolog.campaign.swarm.faults import draw_faults
-from tautolog.campaign.swarm.features import Feature, Mix
+from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.housekeeping import EXPIRING, FillingApplication, MovingApplication, TailingApplication
 from tautolog.campaign.swarm.operators.crew import Crew
 from tautolog.campaign.transactional import (
@@ -122,7 +122,8 @@ class Swarm(Participants):
         mix, timeout = self.mix, self._timeout_ms
         self._several(self.senders, "producer", [1, 1, 2], self._sender)
         if Feature.TRANSACTIONS in mix:
-            self._several(self.senders, "transactions", [2, 1, 2, 3], self._transactions)
+            counts = [3, 2, 4] if mix.focus is Focus.LOGS else [2, 1, 2, 3]
+            self._several(self.senders, "transactions", counts, self._transactions)
         if Feature.COPYING in mix:
             self._several(self.members, "copier", [1, 2], self._copier)
         for feature, protocol in _GROUPS.items():
@@ -133,7 +134,7 @@ class Swarm(Participants):
         if Feature.READER in mix:
             self._several(self.others, "reader", [1], self._reader)
         if self.shared.filled:
-            filling = partial(FillingApplication, pause_ms=timeout // 3)
+            filling = partial(FillingApplication, pause_ms=mix.pause_ms // 2)
             self.add(self.others, "filler", self.client(Producer, filling, **self._producing(self._stream("filler"))))
         if Feature.RETENTION in mix and self._stream("tailer").below(2):
             tailing = partial(TailingApplication, pause_ms=2 * timeout)
@@ -231,7 +232,7 @@ class Swarm(Participants):
     # clients
 
     def _sender(self, name: str) -> Make:
-        stream, timeout = self._stream(name), self._timeout_ms
+        stream, pause = self._stream(name), self.mix.pause_ms
         # a broker that has forgotten a producer takes its retry as a new batch, so then only the filler is idempotent
         idempotent = Feature.PRODUCER_EXPIRY not in self.mix and (name == "producer-1" or stream.happens(500_000))
         options = self._producing(stream) | {
@@ -244,22 +245,24 @@ class Swarm(Participants):
             threads=stream.pick([1, 1, 2]),
             most_sends=stream.between(1, 5) if idempotent else 1,
             least_pause_ms=5,
-            most_pause_ms=stream.pick([timeout, timeout // 2, 2 * timeout]),
+            most_pause_ms=stream.pick([pause, pause // 2, 2 * pause]),
             most_padding=stream.pick([0, 60, 400]),
             keyed=stream.happens(500_000),
         )
         return self.client(Producer, partial(SendingApplication, habits=habits), **options)
 
     def _transactions(self, name: str) -> Make:
-        stream, timeout = self._stream(name), self._timeout_ms
+        stream, timeout, pause = self._stream(name), self._timeout_ms, self.mix.pause_ms
+        busy = self.mix.focus is Focus.LOGS  # then transactions overlap each other, and the ends of segments
         habits = TransactionHabits(
             most_sends=stream.between(1, 4),
-            most_pause_ms=stream.pick([timeout, timeout // 3, 3 * timeout]),
+            most_pause_ms=stream.pick([pause, pause // 3, 3 * pause]),
+            most_open_ms=pause if busy else 20,
             slow_ppm=stream.pick([100_000, 300_000]),
             slow_most_ms=stream.pick([timeout, 5 * timeout]),
             abort_ppm=300_000,
         )
-        shared_id = f"id-{stream.between(1, 2)}"  # clients with the same id replace each other
+        shared_id = f"id-{stream.between(1, 6 if busy else 2)}"  # clients with the same id replace each other
         application = partial(TransactionApplication, habits=habits)
         return self.client(TransactionalProducer, application, transactional_id=shared_id, **self._transacting(stream))
 

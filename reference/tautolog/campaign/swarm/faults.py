@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from tautolog.campaign.swarm.features import Feature, Mix
+from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.sim.choices import Stream
 from tautolog.sim.faults import FAULTS, Fault
 from tautolog.sim.work import charge_work
@@ -143,7 +143,15 @@ class _Drawing:
         of_features = [one for feature, moments in _OF_FEATURES.items() if feature in mix for one in moments]
         of_features += [Moment(f"handled:{name}", 3, _PEER) for name in self._requests]
         groups = [_STORAGE, _RESTARTS, of_features, of_features] + [_QUORUM, _REPLICATION] * (len(brokers) > 1)
-        self._moments = self._subset(groups)
+        focused = {
+            Focus.REPLICATION: _REPLICATION,
+            Focus.QUORUM: _QUORUM,
+            Focus.LOGS: _STORAGE,
+            Focus.GROUPS: of_features,
+        }
+        self._moments = (
+            self._subset(groups) + [focused[mix.focus]] * 2 if mix.focus in focused else self._subset(groups)
+        )
 
     def faults(self) -> Iterator[Fault]:
         stream = self._stream
@@ -173,6 +181,15 @@ class _Drawing:
             self._damaged_disk,
         ]
         scenes = self._subset(alone + together * (len(self._brokers) > 1), 350_000)
+        focused: dict[Focus, list[Scene]] = {
+            Focus.GROUPS: [self._client_trouble, self._late_request, self._at_a_moment],
+            Focus.REPLICATION: [
+                self._divergence, self._two_failovers, self._flapping, self._last_replica, self._late_proposal, self._split,
+            ],
+            Focus.QUORUM: [self._changing_voters, self._changing_voters, self._divergence, self._flapping, self._split],
+        }  # fmt: skip
+        if self._mix.focus in focused and (len(self._brokers) > 1 or self._mix.focus is Focus.GROUPS):
+            scenes += self._subset(focused[self._mix.focus]) * 3
         yield from self._background()
         count = stream.between(3, 9)
         for number in range(count):

@@ -2,13 +2,16 @@
 
 A seed has only some of the features, for two reasons. A run is short, so it can do little of each. And one feature can hide the bug
 of another: a producer that writes all the time repairs a high watermark that is stuck.
+
+Many bugs need three features and a busy log, and independent draws would rarely give that. So most seeds have a focus: a subject whose
+features are likely, whose clients are busy, and whose faults come first.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from enum import StrEnum
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -84,10 +87,65 @@ _PER_MILLION: Final = {
     Feature.LATE_SYNCS: 250_000,
     Feature.LIVENESS: 300_000,
 }
-"""How many seeds have each feature."""
+"""How many seeds without a focus have each feature."""
 
-_BROKERS: Final = (3, 3, 3, 3, 3, 3, 1, 1, 1, 4, 2, 5)
-"""A run with one broker costs a third of a run with three, and finds the bugs of logs and coordinators as well."""
+
+class Focus(StrEnum):
+    """The subject on which a seed spends its time."""
+
+    ANY = "any"
+    LOGS = "logs"
+    GROUPS = "groups"
+    REPLICATION = "replication"
+    QUORUM = "quorum"
+    ADMIN = "admin"
+
+
+class _Odds(NamedTuple):
+    """How a focus draws. A feature that is not in `percent` has its usual probability, divided by `rarer`."""
+
+    brokers: tuple[int, ...]
+    percent: Mapping[Feature, int]
+    rarer: int = 5
+
+
+# A run with one broker costs a third of a run with three, and finds the bugs of logs and coordinators as well.
+_ODDS: Final = {
+    Focus.ANY: _Odds((3, 3, 3, 3, 3, 3, 1, 1, 1, 4, 2, 5), {}, rarer=1),
+    Focus.LOGS: _Odds(
+        (1, 1, 1, 1, 2),
+        {
+            Feature.TRANSACTIONS: 85, Feature.RETENTION: 70, Feature.COMPACTION: 60, Feature.READER: 40,
+            Feature.ODD_BATCHES: 40, Feature.SMALL_LIMITS: 50, Feature.PRODUCER_EXPIRY: 25, Feature.LIVENESS: 25,
+        },
+    ),
+    Focus.GROUPS: _Odds(
+        (1, 1, 1, 3),
+        {
+            Feature.CLASSIC_GROUP: 45, Feature.CONSUMER_GROUP: 35, Feature.MIXED_GROUP: 25, Feature.STREAMS_GROUP: 25,
+            Feature.SHARE_GROUP: 30, Feature.COPYING: 35, Feature.RESTLESS_MEMBERS: 60, Feature.GROUP_EXPIRY: 45,
+            Feature.COMPACTION: 40, Feature.ADMIN: 35, Feature.LIVENESS: 40, Feature.SMALL_LIMITS: 40,
+            Feature.OLD_VERSIONS: 25,
+        },
+    ),
+    Focus.REPLICATION: _Odds(
+        (3, 3, 3, 3, 4),
+        {
+            Feature.RETENTION: 35, Feature.REASSIGNMENT: 30, Feature.LATE_SYNCS: 45, Feature.TRANSACTIONS: 25,
+            Feature.SMALL_LIMITS: 25, Feature.LIVENESS: 25,
+        },
+    ),
+    Focus.QUORUM: _Odds(
+        (3, 3, 3, 4, 5, 2), {Feature.REASSIGNMENT: 40, Feature.SMALL_LIMITS: 40, Feature.LIVENESS: 25}, rarer=10
+    ),
+    Focus.ADMIN: _Odds(
+        (1, 1, 3),
+        {
+            Feature.ADMIN: 100, Feature.LOGINS: 45, Feature.QUOTAS: 25, Feature.SMALL_LIMITS: 40, Feature.GROUP_EXPIRY: 20,
+        },
+        rarer=3,
+    ),
+}  # fmt: skip
 
 
 @attrs.frozen
@@ -101,11 +159,21 @@ class Mix:
     timeout_ms: int
     """The size of this run's timeouts. Sessions, lags and elections take between a half and three times of it."""
     fsync: Fsync
+    focus: Focus = Focus.ANY
     settings: Mapping[str, str] = attrs.field(factory=dict)
     """The configs of the brokers."""
 
     def __contains__(self, feature: Feature) -> bool:
         return feature in self.features
+
+    def as_json(self) -> dict[str, object]:
+        """The entries that a plan of `swarm` has in addition to those of other profiles."""
+        return {"focus": str(self.focus), "features": sorted(map(str, self.features))}
+
+    @property
+    def pause_ms(self) -> int:
+        """The size of the pauses between writes, and between the maintenance of logs."""
+        return self.timeout_ms // {Focus.LOGS: 3, Focus.REPLICATION: 2}.get(self.focus, 1)
 
     @property
     def replicas(self) -> int:
@@ -122,18 +190,22 @@ def draw_mix(
     choices: Choices,
     fsync: Fsync | None = None,
     *,
+    focus: Focus | None = None,
     features: Collection[Feature] | None = None,
     brokers: int | None = None,
     seconds: int | None = None,
 ) -> Mix:
-    """Draw a mix, still without its settings. The arguments replace what the seed would draw."""
-    stream = choices.stream("mix")
-    drawn_brokers, timeout_ms = stream.pick(_BROKERS), stream.pick([600, 400, 1000])
+    """Draw a mix, still without its settings. The arguments replace what the seed would draw. Given `features` need no focus."""
+    if focus is None:
+        focus = Focus.ANY if features is not None else choices.stream("mix/focus").pick([*Focus, Focus.ANY, Focus.LOGS])
+    stream, odds = choices.stream("mix"), _ODDS[focus]
+    drawn_brokers, timeout_ms = stream.pick(odds.brokers), stream.pick([600, 400, 1000])
     late = stream.pick([Fsync.NEVER, Fsync.INTERVAL])
     brokers = brokers or drawn_brokers
     if features is None:
         # each feature has its own stream, so a new feature does not change the others of a seed
-        features = [one for one in Feature if choices.stream(f"mix/{one}").happens(_PER_MILLION[one])]
+        per_million = {one: 10_000 * odds.percent.get(one, 0) or _PER_MILLION[one] // odds.rarer for one in Feature}
+        features = [one for one in Feature if choices.stream(f"mix/{one}").happens(per_million[one])]
     chosen = set(features)
     if brokers == 1:
         chosen.discard(Feature.REASSIGNMENT)
@@ -146,4 +218,4 @@ def draw_mix(
     chosen.discard(Feature.LATE_SYNCS)
     if fsync is not Fsync.ALWAYS:
         chosen.add(Feature.LATE_SYNCS)
-    return Mix(frozenset(chosen), brokers, seconds or 2 + timeout_ms // 200, timeout_ms, fsync)
+    return Mix(frozenset(chosen), brokers, seconds or 2 + timeout_ms // 200, timeout_ms, fsync, focus)

@@ -33,7 +33,9 @@ class FillingApplication(Application):
             self.shared.send_filler(self.client, self.stream)
 
     def _look(self) -> None:
-        self.client.take()
+        for delivery in self.client.take():
+            if delivery.offset >= 0:
+                self.shared.filled_to[delivery.topic, delivery.partition] = delivery.offset
 
 
 class TailingApplication(Application):
@@ -68,7 +70,7 @@ class MovingApplication(AdminApplication):
         self._partition = self._partitions[0]
 
     def _begin(self) -> None:
-        timeout = self._mix.timeout_ms
+        timeout = self._mix.pause_ms
         self._every(lambda: self.stream.between(1, self.stream.pick([2 * timeout, 2 * timeout, 50])), self._do)
 
     def _do(self) -> None:
@@ -76,7 +78,9 @@ class MovingApplication(AdminApplication):
         if self.shared.quiet:
             return
         if Feature.RETENTION in mix and stream.happens(300_000):
-            self.client.delete_records(now, (EXPIRING, 0), stream.pick([-1, stream.below(10), stream.below(40)]))
+            end = self.shared.filled_to.get((EXPIRING, 0), 0)
+            near = max(0, end - stream.below(8))  # a start near the end often falls into a batch or a transaction
+            self.client.delete_records(now, (EXPIRING, 0), stream.pick([near, near, near, -1, stream.below(end + 5)]))
         elif Feature.REASSIGNMENT in mix:
             if stream.happens(600_000):
                 self._partition = stream.pick(self._partitions)

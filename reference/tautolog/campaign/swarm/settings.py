@@ -97,7 +97,9 @@ def _cluster(mix: Mix) -> Values:
 
 
 def _logs(mix: Mix) -> Values:
-    timeout = mix.timeout_ms
+    timeout = mix.pause_ms
+    # only brokers that do not sync anyway show the effect of flush.messages
+    flushes = [NEVER, 1, 3] if Feature.LATE_SYNCS in mix else [NEVER, NEVER, NEVER, NEVER, 5, 1]
     return {
         "log.retention.ms": [-1],
         "log.retention.check.interval.ms": [timeout if Feature.RETENTION in mix else 300_000],
@@ -109,7 +111,7 @@ def _logs(mix: Mix) -> Values:
         "log.cleaner.min.cleanable.ratio": [0.3, 0.01, 0.01],
         "log.cleaner.delete.retention.ms": [86_400_000, 86_400_000, 2 * timeout, timeout // 2],
         "log.flush.offset.checkpoint.interval.ms": [60_000, 2 * timeout, timeout],
-        "log.flush.interval.messages": [NEVER, NEVER, NEVER, NEVER, 5, 1],
+        "log.flush.interval.messages": flushes,
         "log.message.timestamp.type": ["CreateTime", "CreateTime", "CreateTime", "LogAppendTime"],
         "log.message.timestamp.after.max.ms": [NEVER],  # a broker whose clock is late must not refuse records for ever
         "compression.type": ["producer", "producer", "producer", "producer", "gzip", "uncompressed"],
@@ -167,7 +169,7 @@ def _share_groups(mix: Mix) -> Values:
 
 def topic_configs(choices: Choices, mix: Mix, *, expiring: bool) -> dict[str, str]:
     """Draw the configs of a topic. Only an `expiring` topic loses records that no other record replaces."""
-    timeout = mix.timeout_ms
+    timeout = mix.pause_ms
     values: dict[str, Sequence[int | str]] = {}
     if Feature.COMPACTION in mix:
         values["cleanup.policy"] = ["delete", "compact,delete"] if expiring else ["compact"]
@@ -175,8 +177,11 @@ def topic_configs(choices: Choices, mix: Mix, *, expiring: bool) -> dict[str, st
     values["internal.segment.bytes"] = [1 << 30, 1 << 30, 4000]
     values["flush.ms"] = [NEVER, NEVER, NEVER, timeout]
     if expiring:
-        values["retention.ms"] = [2 * timeout, timeout // 2, -1]
-        values["retention.bytes"] = [-1, -1, 800]
+        by_time, by_size = choices.stream("workload/retention").pick(
+            [(True, False), (False, True), (True, True), (False, False)]
+        )
+        values["retention.ms"] = [3 * timeout, timeout] if by_time else [-1]
+        values["retention.bytes"] = [1000, 400] if by_size else [-1]
         values["segment.ms"] = [timeout, timeout // 3]
     prefix = "expiring/" if expiring else "topic/"
     drawn = _draw(choices, {prefix + name: options for name, options in values.items()})

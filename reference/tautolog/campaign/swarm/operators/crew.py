@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from tautolog.campaign.participants import Participants
-from tautolog.campaign.swarm.features import Feature, Mix
+from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.operators import logins, security
 from tautolog.campaign.swarm.operators.configs import Configs, Tuning
 from tautolog.campaign.swarm.operators.features import Features
@@ -81,9 +81,10 @@ class Crew:
             self._world.run_for(100_000, lambda: process.node.done)
             process.kill()
         self._admitted = True
+        likelier = 2 if self._mix.focus is Focus.ADMIN else 1
         for kind, feature, per_million, steps in KINDS:
             host, own = f"operator-{kind.name}", stream(f"workload/operator-{kind.name}")
-            chosen = feature in self._mix and own.happens(per_million)
+            chosen = feature in self._mix and own.happens(per_million * likelier)
             if chosen and (participants.wanted is None or host in participants.wanted):
                 self._operators.append(kind(self._scene, own))
                 script = partial(self._work, self._operators[-1], steps)
