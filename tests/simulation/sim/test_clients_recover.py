@@ -1,7 +1,13 @@
 """The simulator's clients recover from errors, as Kafka's clients do."""
 
 from support.sim_lab import BROKER, Lab
-from tautolog.sim.clients.consumer import Assigned, Committing
+from tautolog.core.broker import Broker
+from tautolog.core.partition.fetches import BY_RACK
+from tautolog.sim.choices import Seeded
+from tautolog.sim.clients.consumer import Assigned, Committing, Consumer
+from tautolog.sim.clients.producer import Producer
+from tautolog.sim.cluster import Cluster, Topic
+from tautolog.sim.world import World
 
 
 def test_late_error_for_an_old_generation_does_not_fence_the_member():
@@ -49,3 +55,23 @@ def test_member_commits_only_with_the_generation_of_its_assignment():
         member.act(lambda now, node=member.node: node.subscribe(now, ["orders"]))
         assert lab.until(lambda shares=shares: work() == shares)
     assert wrong == []
+
+
+def test_consumer_asks_for_a_preferred_replica_that_its_metadata_lacks():
+    def in_own_rack(*arguments, settings, node_id, **options):
+        return Broker(*arguments, settings={**settings, "broker.rack": str(node_id)}, node_id=node_id, **options)
+
+    world = World(Seeded(1))
+    settings = {"replica.selector.class": BY_RACK, "default.replication.factor": "2"}
+    cluster = Cluster(world, 2, settings, make_broker=in_own_rack)
+    cluster.start([Topic("orders")])
+    follower = 3 - cluster.leader("orders", 0).node.node_id
+    producer, reader = cluster.start_client("p", Producer), cluster.start_client("c", Consumer, rack=str(follower))
+    producer.act(lambda now: producer.node.send(now, "orders", b"one", partition=0))
+    reader.act(lambda now: reader.node.assign(now, []) or reader.node.want("orders"))
+    world.run_for(500)
+    del reader.node.brokers[follower]  # as if it was fenced at the time of the last metadata
+    reader.act(lambda now: reader.node.assign(now, [("orders", 0)]))
+    reader.act(lambda now: reader.node.seek(now, ("orders", 0), 0))
+    world.run_for(1000)
+    assert [record.value for record in reader.node.positions["orders", 0].buffered] == [b"one"]

@@ -295,6 +295,12 @@ class Fetcher:
             self.client.refresh_soon()
         elif data.preferred_read_replica >= 0:
             position.replica = data.preferred_read_replica
+            if (
+                position.replica not in self.client.brokers
+            ):  # it was fenced when the metadata came; Kafka's consumer asks, too
+                position.not_before_ms = self.client.now.monotonic_ms + _RETRY_MS
+                self.client.advance_in(_RETRY_MS)
+                self.client.refresh_soon()
         else:
             if (
                 not data.records
