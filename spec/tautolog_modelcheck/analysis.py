@@ -28,7 +28,7 @@ class Analysis:
     Attributes:
         fingerprint: of that version.
         mutants: the result for every part of the model.
-        dependencies: for each invariant, the other invariants that its consecution needs, and for which actions. Empty if the model
+        dependencies: for each invariant and lemma, the others that its proof needs, and for which actions. Empty if the model
             is not proved.
 
     """
@@ -55,6 +55,8 @@ def fingerprint(model: Model) -> str:
     lines += [f"{one.name} {formula_text(one.formula)}" for one in whole.reachable]
     lines += [f"{one.name} {one.trigger} {one.goal} {one.fair}" for one in whole.liveness]
     lines += [f"{sorted(one.bounds.items())} {one.distinct} {one.depth} {one.live}" for one in whole.configurations]
+    lines += [f"{one.name} {one.only_for}" for one in whole.invariants if one.only_for is not None]
+    lines += [f"{one.name} {one.action} {one.only_for} {formula_text(one.formula)}" for one in whole.lemmas]
     lines += [str(whole.proved)]
     return hashlib.sha256("\n".join(lines).encode()).hexdigest()[:16]
 

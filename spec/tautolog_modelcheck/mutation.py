@@ -5,7 +5,7 @@
 A mutant is the model with all fixes, but without one conjunct of one guard, or without one update (updates of ghost relations
 included). These checks are tried in this order, and the first one that fails is the result:
 
-- proof: a consecution obligation of the action has a counterexample (proved models only);
+- proof: a lemma or a consecution obligation of the action has a counterexample (proved models only);
 - guarantee: a configuration, or an instance from the bug catalogue, has a state that violates a guarantee;
 - auxiliary: the same for an auxiliary invariant;
 - liveness: a fair run violates a liveness guarantee;
@@ -29,17 +29,28 @@ import z3
 
 from tautolog_modelcheck.explore.liveness import check_liveness
 from tautolog_modelcheck.explore.search import Exploration, explore
-from tautolog_modelcheck.prove.obligations import Obligation, Prover
-from tautolog_modelcheck.prove.translate import changed
+from tautolog_modelcheck.prove.obligations import Obligation, Prover, of_step
 from tautolog_modelcheck.prove.unsat_cores import core, invariants_before
 from tautolog_spec.bugs import BUGS
-from tautolog_spec.language.formulas import Formula, Holds, Junction, Not, Quantified, Truth, Variable, both
+from tautolog_spec.language.formulas import (
+    Formula,
+    Holds,
+    Junction,
+    Not,
+    Quantified,
+    Truth,
+    Variable,
+    both,
+    relations_in,
+)
 from tautolog_spec.language.models import Action, Configuration, Model, safety
 from tautolog_spec.language.relations import Kind, Update
 from tautolog_spec.language.words import formula_text, update_text
 
 TIMEOUT_MS = 5_000
 """The time limit for one query about a mutant. After that the explorer decides."""
+SMALL = 2
+"""If a model has many cycles, z3 first looks for a counterexample with at most so many elements of each sort."""
 STATES_FACTOR = 4
 """If a mutant has this many times the states of the original, its exploration stops: the counts differ."""
 
@@ -114,7 +125,6 @@ class MutationTester:
         self.prover = Prover(model, timeout_ms) if model.proved else None
         daily = (one for one in model.configurations if not one.nightly)
         self.configurations = sorted(daily, key=lambda one: one.distinct)
-        self._invariants = {one.name: one.formula for one in model.without().invariants}
         self._explored: dict[tuple[str, str, bool], Exploration] = {}
         known = [dict(one.bounds) for one in self.configurations]
         shown = [dict(one.bounds) for one in BUGS if one.model == model.name and not one.nightly]
@@ -135,24 +145,36 @@ class MutationTester:
         found = (result for check in checks if (result := check(mutant)) is not None)
         return next(found, MutantResult(mutant.part))
 
-    def refutes(self, mutant: Mutant, invariant: str) -> bool:
-        """Whether the mutant's action has a counterexample to the consecution of an invariant."""
+    def refutes(self, mutant: Mutant, goal: str) -> bool:
+        """Whether the mutant's action has a counterexample to one of its lemmas, or to the consecution of an invariant."""
+        assert self.prover is not None
+        asked = [one for one in of_step(self.prover.model, mutant.act.name) if one.invariant == goal]
+        return self._first_refuted(mutant, asked) is not None
+
+    def _first_refuted(self, mutant: Mutant, asked: list[Obligation]) -> Obligation | None:
         assert self.prover is not None
         translation = self.prover.translation
-        solver = z3.Solver(ctx=translation.context)
-        solver.set("timeout", self.prover.timeout_ms)
-        solver.add(self.prover.assumptions() + translation.move(mutant.act))
-        solver.add(translation.formula(Not(self._invariants[invariant]), changed(mutant.act)))
-        return bool(solver.check() == z3.sat)
+        small = [translation.at_most(name, SMALL) for name in translation.sorts]
+        for limits in (small, []) if self.prover.has_many_cycles else ([],):
+            for one in asked:
+                solver = self.prover.solver(one, mutant.act)
+                solver.add(limits)
+                if solver.check() == z3.sat:
+                    return one
+        return None
 
     def by_proof(self, mutant: Mutant) -> MutantResult | None:
-        """The first consecution obligation of the action that fails."""
+        """The first obligation of the action that fails."""
         if self.prover is None:
             return None
-        for one in self.model.invariants:
-            if self.refutes(mutant, one.name):
-                return MutantResult(mutant.part, "proof", str(Obligation("consecution", mutant.act.name, one.name)))
-        return None
+        # an invariant can only break if it reads a relation that the mutant changes in another way
+        updates = (mutant.removed,) if isinstance(mutant.removed, Update) else mutant.act.updates
+        other = {update.relation.name for update in updates}
+        safe = {one.name for one in self.model.invariants if other.isdisjoint(relations_in(one.formula))}
+        safe |= {one.name for one in self.model.lemmas if isinstance(mutant.removed, Update)}
+        asked = [one for one in of_step(self.prover.model, mutant.act.name) if one.invariant not in safe]
+        found = self._first_refuted(mutant, asked)
+        return None if found is None else MutantResult(mutant.part, "proof", str(found))
 
     def by_exploration(self, mutant: Mutant) -> MutantResult | None:
         """The first configuration that violates a guarantee or does not reach a state that must be reachable."""

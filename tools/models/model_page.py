@@ -8,7 +8,7 @@ from tautolog_modelcheck.analysis import Analysis, fingerprint
 from tautolog_modelcheck.mutation import MutantResult
 from tautolog_spec.bugs import BUGS
 from tautolog_spec.language.lint import cycles
-from tautolog_spec.language.models import Action, Invariant, Model
+from tautolog_spec.language.models import Action, Invariant, Lemma, Model
 from tautolog_spec.language.words import formula_text, update_text
 from tautolog_spec.models import load
 from tautolog_spec.models.requests import REQUESTS
@@ -27,7 +27,13 @@ OVERVIEW = """# Proved, explored, simulated
   clients.
 
 Proofs and explorations are about the model, not about the running broker. `tautolog conform` compares a recorded trace with a model.
-Such a [trace](../../reference/traces.md) is a sample of a run, and it ends where the broker does something that the model leaves out."""
+Such a [trace](../../reference/traces.md) is a sample of a run. If the broker does something that the model leaves out, the trace ends
+early and does not conform."""
+
+LEMMAS = (
+    "A lemma holds before each step of one action. The prover derives it from the guard, the invariants and the earlier lemmas, "
+    "and then assumes it for the other obligations of this action."
+)
 
 MUTATIONS = """# Mutation tests of the models
 
@@ -83,6 +89,8 @@ def model_page(model: Model, analysis: Analysis | None = None) -> str:
     helpers = [one for one in model.invariants if not one.is_safety]
     if helpers:
         parts += ["## Auxiliary invariants", *(_invariant(one) for one in helpers)]
+    if model.lemmas:
+        parts += ["## Lemmas", LEMMAS, *(_lemma(one) for one in model.lemmas)]
     if model.reachable or model.liveness:
         parts += ["## Reachability and liveness", *_possible(model)]
     shown = [one for one in BUGS if one.model == model.name]
@@ -148,10 +156,10 @@ def _dependencies(model: Model, analysis: Analysis) -> list[str]:
         for other in edges:
             uses[other] = uses.get(other, 0) + 1
     rows = []
-    for one in model.invariants:
-        edges = analysis.dependencies.get(one.name, {})
+    for name in [one.name for one in model.invariants] + [one.name for one in model.lemmas]:
+        edges = analysis.dependencies.get(name, {})
         needs = ", ".join(f"{other} ({', '.join(acts)})" for other, acts in edges.items())
-        rows.append((f"**{one.name}**" if one.is_safety else one.name, needs or "no other", uses.get(one.name, 0)))
+        rows.append((f"**{name}**" if name in guarantees else name, needs or "no other", uses.get(name, 0)))
     drawn = ["```mermaid\ngraph LR\n" + "\n".join(arrows) + "\n```"] if arrows else []
     stale = "" if analysis.fingerprint == fingerprint(model) else f" {STALE}"
     words = (
@@ -178,6 +186,10 @@ def _action(act: Action) -> str:
 
 def _invariant(one: Invariant) -> str:
     return f"**{one.name}** ({one.source}): {one.meaning}\n\n```\n{formula_text(one.formula)}\n```"
+
+
+def _lemma(one: Lemma) -> str:
+    return f"**{one.name}** (`{one.action}`): {one.meaning}\n\n```\n{formula_text(one.formula)}\n```"
 
 
 def _alternations(model: Model) -> list[str]:
@@ -244,7 +256,7 @@ def overview(models: list[Model]) -> str:
 
 def _obligations(model: Model) -> int:
     actions, invariants = len(model.without().actions), len(model.invariants)
-    return invariants * (actions + 1) + actions
+    return invariants * (actions + 1) + actions + len(model.lemmas)
 
 
 def mutation_page(known: list[tuple[Model, Analysis | None]]) -> str:

@@ -63,7 +63,7 @@ class Ground:
     """A finite instance of a model.
 
     Attributes:
-        model: without undecided fixes.
+        model: without undecided fixes and without history relations.
         sizes: the number of elements of each sort.
         bits: the number of the bit for each (relation, tuple).
         initial: the initial state.
@@ -71,7 +71,7 @@ class Ground:
     """
 
     def __init__(self, model: Model, sizes: Mapping[str, int]) -> None:
-        self.model = model.without()
+        self.model = model.without().without_history()
         self.sizes = dict(sizes)
         self.rigid = self.model.rigid_facts(sizes)
         self.kinds = {one.name: one.kind for one in self.model.relations}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Any
 
 import attrs
@@ -10,7 +11,7 @@ import z3
 from tautolog_modelcheck.prove.translate import Moment, Translation, changed
 from tautolog_modelcheck.states import State, Tuple, enabled, holds, taken, tuples, without_choices
 from tautolog_modelcheck.traces import Event, Trace, event_text, state_lines
-from tautolog_spec.language.models import Action, Invariant
+from tautolog_spec.language.models import Action, Invariant, Lemma
 from tautolog_spec.language.relations import Kind
 
 SMALL = 5
@@ -26,7 +27,7 @@ class DisagreementError(Exception):
 
 @attrs.frozen
 class Counterexample:
-    """A state that satisfies every invariant, and a step that violates one; or an initial state that violates one."""
+    """A state that satisfies the assumed invariants, and a step that violates an invariant or a lemma; or an initial state that violates one."""
 
     invariant: str
     trace: Trace
@@ -48,10 +49,8 @@ def shrink(solver: Any, translation: Translation) -> Any:
         for size in range(1, SMALL):
             if len(best.get_universe(sort) or [0]) <= size:
                 break
-            elements = [z3.Const(f"{name}.{number}", sort) for number in range(size)]
-            x = z3.Const("x", sort)
             solver.push()
-            solver.add(z3.ForAll([x], z3.Or([x == one for one in elements])))
+            solver.add(translation.at_most(name, size))
             if solver.check() == z3.sat:
                 best = solver.model()
                 break
@@ -98,8 +97,10 @@ def event_at(found: Any, translation: Translation, act: Action, step: int, numbe
     return Event(act.name, values)
 
 
-def counterexample(found: Any, translation: Translation, act: Action | None, broken: Invariant) -> Counterexample:
-    """Read a counterexample to induction from a z3 model, and check it.
+def counterexample(
+    found: Any, translation: Translation, act: Action | None, broken: Invariant | Lemma, assumed: Container[str]
+) -> Counterexample:
+    """Read a counterexample to induction from a z3 model, and check it. `assumed` names the invariants that hold before.
 
     Raises:
         DisagreementError: the reference evaluator does not confirm the counterexample.
@@ -116,7 +117,7 @@ def counterexample(found: Any, translation: Translation, act: Action | None, bro
     event = event_at(found, translation, act, 0, numbers)
     values = {one: event.values[one.name] for one in act.parameters}
     after, _ = state_at(found, translation, changed(act))
-    false = [one.name for one in model.invariants if not holds(one.formula, before)]
+    false = [one.name for one in model.invariants if one.name in assumed and not holds(one.formula, before)]
     if false:
         raise DisagreementError(
             f"the solver says that {', '.join(false)} holds before {act.name}; the reference evaluator disagrees"
@@ -126,7 +127,7 @@ def counterexample(found: Any, translation: Translation, act: Action | None, bro
     meant = taken(act, before, values)
     if without_choices(meant, model) != without_choices(after, model):
         raise DisagreementError(f"the solver and the reference evaluator get different states after {act.name}")
-    if holds(broken.formula, meant):
+    if holds(broken.formula, before if isinstance(broken, Lemma) else meant, values):
         raise DisagreementError(
             f"the solver says that {act.name} violates {broken.name}; the reference evaluator disagrees"
         )

@@ -2,6 +2,7 @@
 
 - initiation: each invariant holds in the initial state;
 - consecution: if all invariants hold before an action, each invariant holds after it;
+- lemma: a lemma of an action follows from its guard, the invariants and its earlier lemmas. Consecution assumes the lemmas;
 - vacuity: each action is enabled in some state in which all invariants hold. Otherwise its consecution proves nothing.
 
 The answer `unknown` counts as a failure. If initiation or consecution fails, the result has a counterexample, which the
@@ -10,6 +11,7 @@ reference evaluator has confirmed.
 
 from __future__ import annotations
 
+import itertools
 import multiprocessing
 import time
 from collections.abc import Callable, Iterator
@@ -20,8 +22,9 @@ import z3
 
 from tautolog_modelcheck.prove.counterexamples import Counterexample, counterexample, shrink
 from tautolog_modelcheck.prove.translate import Translation, changed
+from tautolog_modelcheck.prove.witnesses import has_witness
 from tautolog_spec.language.formulas import Not
-from tautolog_spec.language.models import Action, Invariant, Model
+from tautolog_spec.language.models import Action, Invariant, Lemma, Model
 
 TIMEOUT_MS = 30_000
 
@@ -31,9 +34,9 @@ class Obligation:
     """One query to the solver.
 
     Attributes:
-        kind: initiation, consecution or vacuity.
+        kind: initiation, lemma, consecution or vacuity.
         action: the name of the action; empty for initiation.
-        invariant: the name of the invariant; empty for vacuity.
+        invariant: the name of the invariant or the lemma; empty for vacuity.
 
     """
 
@@ -102,8 +105,13 @@ def obligations(model: Model) -> Iterator[Obligation]:
         yield Obligation("initiation", invariant=invariant.name)
     for act in model.actions:
         yield Obligation("vacuity", act.name)
-        for invariant in model.invariants:
-            yield Obligation("consecution", act.name, invariant.name)
+        yield from of_step(model, act.name)
+
+
+def of_step(model: Model, action: str) -> Iterator[Obligation]:
+    """The obligations which show that an action keeps the invariants."""
+    yield from (Obligation("lemma", action, one.name) for one in model.lemmas_of(action))
+    yield from (Obligation("consecution", action, one.name) for one in model.invariants)
 
 
 class Prover:
@@ -113,43 +121,68 @@ class Prover:
         self.translation = Translation(model)
         self.model = self.translation.model
         self.timeout_ms = timeout_ms
-        self._invariants: dict[str, Invariant] = {one.name: one for one in self.model.invariants}
-        self._before = [self.translation.formula(one.formula) for one in self.model.invariants]
+        self.has_many_cycles = any(one.only_for is not None for one in self.model.invariants)
+        """Whether z3 needs help to find states that satisfy the invariants."""
+        self._goals: dict[str, Invariant | Lemma] = {one.name: one for one in self.model.invariants}
+        self._before = {one.name: self.translation.formula(one.formula) for one in self.model.invariants}
+        for one in self.model.lemmas:
+            terms = self.translation.constants(self.model.action(one.action))
+            self._goals[one.name], self._before[one.name] = one, self.translation.formula(one.formula, 0, terms)
         self._background = self.translation.background()
         self._initial = self.translation.initial()
-        self._moves: dict[str, list[Any]] = {}
+        self._moves: dict[Action, list[Any]] = {}
 
-    def assumptions(self) -> list[Any]:
-        """The assumptions of every consecution obligation: orders, axioms, and all invariants before the step."""
-        return [*self._background, *self._before]
+    def assumed(self, obligation: Obligation) -> dict[str, Any]:
+        """The invariants and lemmas that an obligation assumes before the step, by name."""
+        if obligation.kind == "initiation":
+            return {}
+        if obligation.kind == "vacuity":
+            return {one.name: self._before[one.name] for one in self.model.invariants}
+        goal = obligation.invariant
+        # a lemma must not be proved with itself or with a later one
+        lemmas = itertools.takewhile(lambda one: one.name != goal, self.model.lemmas_of(obligation.action))
+        known: list[Invariant | Lemma] = [*self.model.invariants, *lemmas]
+        return {
+            one.name: self._before[one.name]
+            for one in known
+            if one.only_for is None or goal in (one.name, *one.only_for)
+        }
 
-    def assertions(self, obligation: Obligation) -> list[Any]:
+    def step(self, obligation: Obligation, instead: Action | None = None) -> list[Any]:
+        """The other assertions: the initial state or the action, and that the goal is false. `instead` replaces the action."""
+        translation = self.translation
+        if obligation.kind == "initiation":
+            return [*self._initial, translation.formula(Not(self._goals[obligation.invariant].formula))]
+        act = instead or self.model.action(obligation.action)
+        if act not in self._moves:
+            self._moves = {act: translation.move(act)}
+        if obligation.kind == "vacuity":
+            return self._moves[act]
+        moment = changed(act) if obligation.kind == "consecution" else 0
+        goal = self._goals[obligation.invariant].formula
+        return [*self._moves[act], translation.formula(Not(goal), moment, translation.constants(act))]
+
+    def assertions(self, obligation: Obligation, instead: Action | None = None) -> list[Any]:
         """The assertions of an obligation.
 
         A solver must find out whether they are satisfiable.
         """
-        act = self.model.action(obligation.action) if obligation.action else None
-        goal = []
-        if obligation.invariant:
-            moment = changed(act) if act else 0
-            goal = [self.translation.formula(Not(self._invariants[obligation.invariant].formula), moment)]
-        if act is None:
-            return [*self._background, *self._initial, *goal]
-        if act.name not in self._moves:
-            self._moves = {act.name: self.translation.move(act)}
-        return [*self.assumptions(), *self._moves[act.name], *goal]
+        return [*self._background, *self.assumed(obligation).values(), *self.step(obligation, instead)]
 
-    def solver(self, obligation: Obligation) -> Any:
+    def solver(self, obligation: Obligation, instead: Action | None = None) -> Any:
         """A solver with the assertions of an obligation, before its check."""
         solver = z3.Solver(ctx=self.translation.context)
         solver.set("timeout", self.timeout_ms)
-        solver.add(self.assertions(obligation))
+        solver.add(self.assertions(obligation, instead))
         return solver
 
     def check(self, obligation: Obligation) -> Result:
         """Check one obligation."""
         solver = self.solver(obligation)
         begun = time.perf_counter()
+        hard = obligation.kind == "vacuity" and self.has_many_cycles
+        if hard and has_witness(self.model, self.model.action(obligation.action)):
+            return Result(obligation, "sat", time.perf_counter() - begun)
         answer = str(solver.check())
         seconds = time.perf_counter() - begun
         if answer == "sat" and obligation.expected == "unsat":
@@ -168,8 +201,9 @@ class Prover:
         if again.check() != z3.sat:
             fresh, again = self, solver
         act: Action | None = self.model.action(obligation.action) if obligation.action else None
-        broken = self._invariants[obligation.invariant]
-        return counterexample(shrink(again, fresh.translation), fresh.translation, act, broken)
+        broken = self._goals[obligation.invariant]
+        found = shrink(again, fresh.translation)
+        return counterexample(found, fresh.translation, act, broken, self.assumed(obligation))
 
 
 def prove(

@@ -110,6 +110,12 @@ class Translation:
             ]
         return found
 
+    def at_most(self, name: str, size: int) -> Any:
+        """The sort has at most so many elements."""
+        sort = self.sorts[name]
+        x = z3.Const("x", sort)
+        return z3.ForAll([x], z3.Or([x == z3.Const(f"{name}.{number}", sort) for number in range(size)]))
+
     def background(self) -> list[Any]:
         """The assumptions of every obligation: orders and axioms."""
         return self.order_axioms() + [self.formula(axiom) for axiom in self.model.axioms]

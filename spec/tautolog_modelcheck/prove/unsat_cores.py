@@ -11,8 +11,6 @@ from typing import Any
 import z3
 
 from tautolog_modelcheck.prove.obligations import Obligation, Prover, obligations
-from tautolog_modelcheck.prove.translate import changed
-from tautolog_spec.language.formulas import Not
 
 
 def core(prover: Prover, named: Mapping[str, Any], rest: Sequence[Any]) -> tuple[str, ...] | None:
@@ -23,7 +21,7 @@ def core(prover: Prover, named: Mapping[str, Any], rest: Sequence[Any]) -> tuple
     context = prover.translation.context
     solver = z3.Solver(ctx=context)
     solver.set("timeout", prover.timeout_ms)
-    solver.set("core.minimize", True)  # noqa: FBT003  # z3's signature
+    solver.set("core.minimize", not prover.has_many_cycles)  # it needs states that satisfy the other assumptions
     solver.add(list(rest))
     for name, assertion in named.items():
         solver.assert_and_track(assertion, z3.Bool(f"because {name}", context))
@@ -34,24 +32,23 @@ def core(prover: Prover, named: Mapping[str, Any], rest: Sequence[Any]) -> tuple
 
 
 def invariants_before(prover: Prover) -> dict[str, Any]:
-    """All invariants in the state before a step, by name."""
-    return {one.name: prover.translation.formula(one.formula) for one in prover.model.invariants}
+    """The invariants that every obligation assumes, in the state before a step, by name."""
+    return {
+        one.name: prover.translation.formula(one.formula) for one in prover.model.invariants if one.only_for is None
+    }
 
 
 def needed_invariants(prover: Prover, obligation: Obligation) -> tuple[str, ...] | None:
-    """The invariants that one consecution obligation needs."""
-    translation = prover.translation
-    act = prover.model.action(obligation.action)
-    goal = next(one.formula for one in prover.model.invariants if one.name == obligation.invariant)
-    rest = [*translation.background(), *translation.move(act), translation.formula(Not(goal), changed(act))]
-    return core(prover, invariants_before(prover), rest)
+    """The invariants and lemmas that one obligation needs."""
+    return core(prover, prover.assumed(obligation), [*prover.translation.background(), *prover.step(obligation)])
 
 
 def proof_dependencies(prover: Prover) -> dict[str, dict[str, tuple[str, ...]]]:
-    """For each invariant: the other invariants that its consecution needs, and for which actions."""
+    """For each invariant and lemma: the others that its proof needs, and for which actions."""
     graph: dict[str, dict[str, list[str]]] = {one.name: {} for one in prover.model.invariants}
+    graph |= {one.name: {} for one in prover.model.lemmas}
     for obligation in obligations(prover.model):
-        if obligation.kind != "consecution":
+        if obligation.kind not in {"lemma", "consecution"}:
             continue
         for name in needed_invariants(prover, obligation) or ():
             if name != obligation.invariant:

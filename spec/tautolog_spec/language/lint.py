@@ -61,6 +61,10 @@ def _of_steps(model: Model) -> list[Alternation]:
     found = _always(model)
     for invariant in model.invariants:
         found += _edges(invariant.formula, f"invariant {invariant.name}")
+    for lemma in model.lemmas:
+        found += _edges(lemma.formula, f"lemma {lemma.name}") + _edges(
+            ~lemma.formula, f"negation of lemma {lemma.name}"
+        )
     for act in model.actions:
         found += _edges(act.guard, f"guard of {act.name}")
         for update in act.updates:

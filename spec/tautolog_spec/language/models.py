@@ -158,6 +158,8 @@ class Invariant:
         meaning: one sentence.
         source: the KIP or paper that it comes from.
         is_safety: whether it is a guarantee to users. Otherwise it is an auxiliary invariant for the proof.
+        only_for: the other invariants and the lemmas whose obligations assume it; None means all. A solver may not
+            terminate if it gets many formulas with quantifier alternations at once.
 
     """
 
@@ -166,16 +168,60 @@ class Invariant:
     meaning: str
     source: str
     is_safety: bool
+    only_for: tuple[str, ...] | None = None
 
 
-def safety(name: str, formula: Formula, *, meaning: str, source: str) -> Invariant:
+def safety(
+    name: str, formula: Formula, *, meaning: str, source: str, only_for: tuple[str, ...] | None = None
+) -> Invariant:
     """A guarantee."""
-    return Invariant(name, formula, meaning, source, is_safety=True)
+    return Invariant(name, formula, meaning, source, is_safety=True, only_for=only_for)
 
 
-def auxiliary(name: str, formula: Formula, *, meaning: str, source: str = "this proof") -> Invariant:
+def auxiliary(
+    name: str, formula: Formula, *, meaning: str, source: str = "this proof", only_for: tuple[str, ...] | None = None
+) -> Invariant:
     """An auxiliary invariant that the proof needs."""
-    return Invariant(name, formula, meaning, source, is_safety=False)
+    return Invariant(name, formula, meaning, source, is_safety=False, only_for=only_for)
+
+
+@attrs.frozen(eq=False)
+class Lemma:
+    """A formula that holds before each step of one action: it follows from the guard, the invariants and earlier lemmas.
+
+    The prover shows it once, and then assumes it for the other obligations of this action.
+
+    Attributes:
+        name: the name in obligations.
+        action: the name of the action.
+        formula: its free variables are parameters of the action.
+        meaning: one sentence.
+        only_for: as for an invariant.
+
+    """
+
+    name: str
+    action: str
+    formula: Formula
+    meaning: str
+    only_for: tuple[str, ...] | None = None
+
+
+def lemma(act: Action, *, only_for: tuple[str, ...] | None = None) -> Callable[[Callable[..., Formula]], Lemma]:
+    """Create a lemma from a function of some parameters of an action.
+
+    The function's name and docstring become those of the lemma.
+    """
+
+    def make(function: Callable[..., Formula]) -> Lemma:
+        known = {one.name: one for one in act.parameters}
+        names = list(inspect.signature(function).parameters)
+        if unknown := [name for name in names if name not in known]:
+            raise LanguageError(f"lemma {function.__name__}: action {act.name} has no parameter {', '.join(unknown)}")
+        formula = function(*(known[name] for name in names))
+        return Lemma(function.__name__, act.name, formula, inspect.cleandoc(function.__doc__ or ""), only_for)
+
+    return make
 
 
 @attrs.frozen(eq=False)
@@ -269,6 +315,7 @@ class Model:
         redundant: parts that no test needs, each with the reason why the model has it. A part is called
             `ACTION requires CONJUNCT`, with the conjunct as on the model's page, or `ACTION updates RELATION`.
         proved: whether the conjunction of all invariants is inductive. Then the guarantees hold for any number of elements.
+        lemmas: intermediate steps of the proof, in order.
 
     """
 
@@ -287,6 +334,7 @@ class Model:
     frame: Callable[[Sizes], tuple[Sizes, Facts]] | None = None
     redundant: Mapping[str, str] = attrs.field(factory=dict)
     proved: bool = False
+    lemmas: tuple[Lemma, ...] = ()
 
     def __attrs_post_init__(self) -> None:
         """Check the model."""
@@ -333,7 +381,30 @@ class Model:
         actions = tuple(act for act in (one.resolve(off) for one in self.actions) if act is not None)
         left = {act.name for act in actions}  # fairness needs existing actions
         liveness = [attrs.evolve(one, fair=tuple(name for name in one.fair if name in left)) for one in self.liveness]
-        return attrs.evolve(self, actions=actions, liveness=tuple(liveness))
+        lemmas = tuple(one for one in self.lemmas if one.action in left)
+        return attrs.evolve(self, actions=actions, liveness=tuple(liveness), lemmas=lemmas)
+
+    def without_history(self) -> Model:
+        """The model without its history relations and the invariants that read them. It has the same behaviours."""
+        left_out = {one.name for one in self.relations if one.kind is Kind.HISTORY}
+        if not left_out:
+            return self
+
+        def kept(updates: tuple[Update, ...]) -> tuple[Update, ...]:
+            return tuple(one for one in updates if one.relation.name not in left_out)
+
+        return attrs.evolve(
+            self,
+            relations=tuple(one for one in self.relations if one.name not in left_out),
+            initial=kept(self.initial),
+            actions=tuple(attrs.evolve(act, updates=kept(act.updates)) for act in self.actions),
+            invariants=tuple(one for one in self.invariants if left_out.isdisjoint(relations_in(one.formula))),
+            lemmas=(),
+        )
+
+    def lemmas_of(self, action_name: str) -> tuple[Lemma, ...]:
+        """The lemmas of an action, in order."""
+        return tuple(one for one in self.lemmas if one.action == action_name)
 
     def action(self, name: str) -> Action:
         """The action with that name."""
@@ -394,9 +465,12 @@ def check(model: Model) -> None:
     """
     _check_names(model)
     declared = {one.name: one for one in model.relations}
-    formulas = [(f"invariant {one.name}", one.formula) for one in model.invariants]
+    formulas = [(f"invariant {one.name}", one.formula) for one in model.invariants if one.is_safety]
     formulas += [(f"reachability property {one.name}", one.formula) for one in model.reachable]
     formulas += [(f"liveness {one.name}", both(one.trigger, one.goal)) for one in model.liveness]
+    for where, formula in formulas:
+        _no_history(where, formula)
+    formulas += [(f"invariant {one.name}", one.formula) for one in model.invariants if not one.is_safety]
     for where, formula in formulas:
         _check_formula(where, formula, (), declared)
         _only(
@@ -416,6 +490,8 @@ def check(model: Model) -> None:
     _check_initial(model, declared)
     for act in model.actions:
         _check_action(act, declared)
+    for step in model.lemmas:
+        _check_formula(f"lemma {step.name}", step.formula, model.action(step.action).parameters, declared)
     _check_sorts(model)
     for one in model.liveness:
         for name in one.fair:
@@ -448,6 +524,7 @@ def _condition(act: Action) -> str:
 
 def _check_names(model: Model) -> None:
     guarantees = [one.name for one in model.invariants] + [one.name for one in model.liveness]
+    guarantees += [one.name for one in model.lemmas]
     for what, names in (
         ("relation", [one.name for one in model.relations]),
         ("action", [f"{one.name}{_condition(one)}" for one in model.actions]),
@@ -504,7 +581,9 @@ def _check_action(act: Action, declared: Mapping[str, Relation]) -> None:
         loose = [one for one in update.arguments if not any(one is other for other in known)]
         if loose:
             raise LanguageError(f"{what}: the variable {', '.join(repr(one) for one in loose)} is free")
-        if update.relation.kind is not Kind.GHOST:
+        if update.relation.kind is Kind.GHOST:
+            _no_history(what, update.condition)
+        elif update.relation.kind is not Kind.HISTORY:
             _no_ghosts(what, update.condition)
 
 
@@ -514,7 +593,12 @@ def _both_happen(one: Update, other: Update) -> bool:
     return one.relation.name == other.relation.name and not exclusive
 
 
+def _no_history(where: str, formula: Formula) -> None:
+    _only(where, formula, set(Kind) - {Kind.HISTORY}, "only auxiliary invariants and history relations can read it")
+
+
 def _no_ghosts(where: str, formula: Formula) -> None:
+    _no_history(where, formula)
     _only(
         where,
         formula,

@@ -23,6 +23,11 @@ class Kind(Enum):
 
     Guards and other relations must not read it.
     """
+    HISTORY = "history"
+    """A ghost relation that only auxiliary invariants and other history relations read.
+
+    It changes no behaviour and no guarantee. So finite instances leave it out, and it adds no states to them.
+    """
     RIGID = "rigid"
     """Never changes.
 
@@ -169,6 +174,11 @@ def relation(name: str, *sorts: Sort, meaning: str) -> Relation:
 def ghost(name: str, *sorts: Sort, meaning: str) -> Relation:
     """A relation that exists only for the proof."""
     return Relation(name, sorts, meaning, Kind.GHOST)
+
+
+def history(name: str, *sorts: Sort, meaning: str) -> Relation:
+    """A relation that exists only for the auxiliary invariants."""
+    return Relation(name, sorts, meaning, Kind.HISTORY)
 
 
 def rigid(name: str, *sorts: Sort, meaning: str) -> Relation:

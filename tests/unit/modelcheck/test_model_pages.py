@@ -14,11 +14,9 @@ from tautolog_modelcheck.analysis import analyze, fingerprint, load_analysis, sa
 from tautolog_modelcheck.explore.search import explore
 from tautolog_modelcheck.mutation import MutationTester, mutants
 from tautolog_modelcheck.prove.obligations import Prover, obligations
-from tautolog_modelcheck.prove.translate import changed
 from tautolog_modelcheck.prove.unsat_cores import needed_invariants
 from tautolog_spec.bugs import find_bug
 from tautolog_spec.language import Configuration, Reachable, Step, action, exists
-from tautolog_spec.language.formulas import Not
 from tautolog_spec.models import MODULES, load
 from tautolog_spec.models.requests import REQUESTS
 
@@ -90,19 +88,15 @@ def test_the_stored_mutation_results_are_right(name):
 @pytest.mark.parametrize("name", [name for name in MODULES if load(name).proved])
 def test_the_stored_dependencies_are_sufficient(name):
     prover, dependencies = Prover(load(name)), stored_analyses()[name].dependencies
-    formulas = {one.name: one.formula for one in prover.model.invariants}
     for one in obligations(prover.model):
-        if one.kind == "consecution":
-            act = prover.model.action(one.action)
-            used = [
+        if one.kind in {"lemma", "consecution"}:
+            used = {
                 one.invariant,
                 *(other for other, acts in dependencies[one.invariant].items() if one.action in acts),
-            ]
-            translation = prover.translation
-            solver = z3.Solver(ctx=translation.context)
-            solver.add(translation.background() + translation.move(act))
-            solver.add([translation.formula(formulas[used_name]) for used_name in used])
-            solver.add(translation.formula(Not(formulas[one.invariant]), changed(act)))
+            }
+            solver = z3.Solver(ctx=prover.translation.context)
+            solver.add(prover.translation.background() + prover.step(one))
+            solver.add([formula for used_name, formula in prover.assumed(one).items() if used_name in used])
             assert solver.check() == z3.unsat, str(one)
 
 

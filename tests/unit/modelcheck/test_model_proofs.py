@@ -3,19 +3,21 @@
 import subprocess
 import sys
 
+import attrs
 import pytest
 
 from support.small_models import LONG_MS, TOKEN, F, P, model
 from tautolog_modelcheck.prove.bounded import shortest_violation
 from tautolog_modelcheck.prove.obligations import Obligation, Prover, obligations, prove
 from tautolog_modelcheck.prove.smtlib import smtlib, write_smtlib
+from tautolog_modelcheck.prove.witnesses import has_witness
 from tautolog_modelcheck.states import holds
 from tautolog_modelcheck.traces import Trace
-from tautolog_spec.language import FALSE, Step, action, auxiliary, forall
+from tautolog_spec.language import FALSE, Configuration, Step, action, auxiliary, forall, lemma
 from tautolog_spec.models import MODULES, load
 
 PROVED = [name for name in MODULES if load(name).proved]
-SLOW = {"quorum", "replication-async", "replication-elr", "transactions"}
+SLOW = {"quorum", "quorum-disks", "quorum-voters", "replication-async", "replication-elr", "transactions"}
 """Models whose proof takes 20 seconds or more."""
 
 
@@ -25,7 +27,9 @@ def test_every_obligation_is_proved(name):
     proof = prove(load(name), timeout_ms=LONG_MS)
     assert [str(one.obligation) for one in proof.failed] == []
     found = load(name).without()
-    assert len(proof.results) == len(found.invariants) * (len(found.actions) + 1) + len(found.actions)
+    assert len(proof.results) == len(found.invariants) * (len(found.actions) + 1) + len(found.actions) + len(
+        found.lemmas
+    )
 
 
 @pytest.mark.slow
@@ -129,3 +133,38 @@ def test_another_solver_process_can_check_the_smtlib_files(tmp_path):
         " assert f':status {s.check()})' in open(name).read(), name\n"
     )
     subprocess.run([sys.executable, "-c", script, *map(str, tmp_path.glob("*.smt2"))], check=True)
+
+
+def test_a_lemma_is_proved_without_itself_and_without_later_ones():
+    grant, holder = TOKEN.action("grant"), TOKEN.relations[0]
+
+    @lemma(grant)
+    def wrong(node):
+        """The node has the token already."""
+        return holder(node)
+
+    proof = prove(attrs.evolve(TOKEN, lemmas=(wrong, attrs.evolve(wrong, name="again"))))
+    assert [str(one.obligation) for one in proof.failed] == ["lemma grant wrong"]
+    assert any(line.startswith("step:   grant(") for line in proof.failed[0].lines)
+
+
+def test_a_lemma_is_assumed_only_for_its_action_and_its_goals():
+    @lemma(TOKEN.action("grant"), only_for=("exclusive",))
+    def nothing():
+        """Only an example."""
+        return ~FALSE
+
+    hidden = auxiliary("hidden", ~FALSE, meaning="m", only_for=())
+    prover = Prover(attrs.evolve(TOKEN, invariants=(*TOKEN.invariants, hidden), lemmas=(nothing,)))
+    assert list(prover.assumed(Obligation("consecution", "grant", "exclusive"))) == ["exclusive", "nothing"]
+    assert list(prover.assumed(Obligation("consecution", "grant", "hidden"))) == ["exclusive", "hidden"]
+    assert list(prover.assumed(Obligation("consecution", "ask", "exclusive"))) == ["exclusive"]
+
+
+def test_the_search_finds_a_witness_only_if_all_invariants_hold_there():
+    explored = attrs.evolve(TOKEN, configurations=(Configuration({"Node": 2}, distinct=0, depth=0),))
+    release = explored.action("release")
+    assert has_witness(explored, release)
+    assert not has_witness(explored, attrs.evolve(release, requires=(*release.requires, FALSE)))
+    nobody = auxiliary("nobody", forall(TOKEN.sorts[0], lambda n: ~TOKEN.relations[0](n)), meaning="m")
+    assert not has_witness(attrs.evolve(explored, invariants=(nobody,)), release)

@@ -16,10 +16,12 @@ from tautolog_spec.language import (
     exists,
     forall,
     ghost,
+    history,
     only_with,
     only_without,
     relation,
     rigid,
+    safety,
     when,
 )
 from tautolog_spec.language.formulas import FALSE, TRUE, resolve
@@ -131,6 +133,20 @@ def test_invalid_models_are_explained(make, words):
 def test_a_guard_may_not_read_a_ghost():
     with pytest.raises(LanguageError, match="reads the ghost relation secret"):
         Model("m", "m", "", (*RELATIONS, SECRET), (), (act(SECRET),), ())
+
+
+def test_only_the_proof_reads_a_history_relation():
+    """So a finite instance can leave it out."""
+    past = history("past", A, meaning="for the auxiliary invariants")
+    relations = (*RELATIONS, SECRET, past)
+    copy = act(updates=[lambda a: SECRET.insert(a, where=lambda: past(a))])
+    guarantee = safety("g", forall(A, past), meaning="m", source="s")
+    for actions, invariants in ((act(past),), ()), ((copy,), ()), ((), (guarantee,)):
+        with pytest.raises(LanguageError, match="reads the history relation past"):
+            Model("m", "m", "", relations, (), actions, invariants)
+    whole = Model("m", "m", "", relations, (), (act(updates=[past.insert]),), (claim(forall(A, past)),))
+    less = whole.without_history()
+    assert (less.relations, less.actions[0].updates, less.invariants) == ((*RELATIONS, SECRET), (), ())
 
 
 def test_an_action_needs_a_docstring():
