@@ -20,7 +20,7 @@ from tautolog.cli.printing import count
 def conform(trace: Path, *, model: str | None, without: tuple[str, ...]) -> int:
     """Check whether TRACE is a behaviour of its model.
 
-    Exit codes: 0 it is, 1 it is not, 2 there are too many possible states.
+    Exit codes: 0 it is, 1 it is not, 2 the trace ends early or there are too many possible states.
     """
     from tautolog_modelcheck.conform.trace_file import TraceError, read_trace
     from tautolog_modelcheck.conform.validate import Validator, absent_actions

@@ -14,6 +14,8 @@
 - `hidden` is the maximum number of events that may have happened here without being logged.
 - Every event may have `node` and `time`. The lines of one node are in order. Lines of different nodes with the same `time` are
   not ordered: the validator tries every order.
+- `{"part": 2}` begins the next part of a long trace. The model is in its initial state again.
+- `{"shortened": "why"}` is the last line of a trace whose recorder could not describe the rest. Such a trace never conforms.
 """
 
 from __future__ import annotations
@@ -51,7 +53,7 @@ class Seen:
 
 @attrs.frozen
 class Logged:
-    """One line of a trace file: a logged event, or a number of hidden events.
+    """One line of a trace file: a logged event, a number of hidden events, or the beginning of a part.
 
     Attributes:
         line: the line number, from 1.
@@ -62,6 +64,7 @@ class Logged:
         hidden: the maximum number of hidden events.
         node: the node that logged the event.
         time: the time of the event. Events of different nodes with the same time are not ordered.
+        begins_part: whether the model returns to its initial state here.
 
     """
 
@@ -73,15 +76,17 @@ class Logged:
     hidden: int = 0
     node: str = ""
     time: Any = None
+    begins_part: bool = False
 
 
 @attrs.frozen
 class Recording:
-    """The content of a trace file: the name of the model, its bounds, and the events."""
+    """The content of a trace file: the name of the model, its bounds, the events, and why it ends early, if it does."""
 
     model: str
     bounds: Mapping[str, int]
     events: tuple[Logged, ...]
+    shortened: str = ""
 
 
 def read_trace(path: Path) -> Recording:
@@ -117,6 +122,13 @@ def _recording(lines: Iterable[tuple[int, str]]) -> Recording:
             document = _object(line)
             if found is None:
                 found = _header(document)
+            elif found.shortened:
+                raise TraceError("a line with shortened must be the last one")  # noqa: TRY301  # it gets the line number
+            elif "shortened" in document:
+                found = attrs.evolve(found, shortened=_alone(document, "shortened", str, "the reason"))
+            elif "part" in document:
+                _alone(document, "part", int, "a number from 1")
+                events.append(Logged(number, begins_part=True))
             else:
                 events.append(_logged(number, document))
         except TraceError as error:
@@ -143,6 +155,14 @@ def _header(document: dict[str, Any]) -> Recording:
     model = _typed(document["model"], str, "model", "a name")
     bounds = _typed(document["bounds"], dict, "bounds", 'an object such as {"Replica": 3, …}')
     return Recording(model, {key: _typed(size, int, f"bound {key}", "a number") for key, size in bounds.items()}, ())
+
+
+def _alone(document: dict[str, Any], key: str, kind: type[T], wanted: str) -> T:
+    if len(document) > 1:
+        raise TraceError(f"a line with {key} cannot have other keys")
+    if not document[key]:
+        raise TraceError(f"{key} is {json.dumps(document[key])}, expected {wanted}")
+    return _typed(document[key], kind, key, wanted)
 
 
 KEYS = ("action", "values", "chosen", "state", "hidden", "node", "time")

@@ -45,10 +45,10 @@ class Conformance:
     """Whether a trace is a behaviour of the model.
 
     Attributes:
-        verdict: holds, violated, or unknown (too many possible states).
+        verdict: holds, violated, or unknown (too many possible states, or the trace is shortened).
         events: the number of accepted events.
         line: the line of the first impossible event; 0 if there is none.
-        reason: why this event is impossible.
+        reason: why this event is impossible, or why the verdict is unknown.
         states: the number of possible states at the end.
 
     """
@@ -88,6 +88,9 @@ class Validator:
                 raise LanguageError(f"line {one.line}: {error}") from error
         accepted = 0
         for batch in _batches(recording.events):
+            if batch[0].begins_part:
+                self.states = {self.ground.initial}
+                continue
             try:
                 reached = self._through(batch)
             except _TooManyError:
@@ -97,6 +100,9 @@ class Validator:
                 return self._rejected(batch, furthest, reached[furthest], accepted)
             self.states = reached[furthest]
             accepted += len(batch)
+        if recording.shortened:
+            reason = f"the trace ends early: {recording.shortened}"
+            return Conformance("unknown", accepted, reason=reason, states=len(self.states))
         return Conformance("holds", accepted, states=len(self.states))
 
     def _through(self, batch: tuple[Logged, ...]) -> dict[tuple[int, ...], set[int]]:
