@@ -10,7 +10,7 @@ import pytest
 ROOT = Path(__file__).parents[2]
 EVIDENCE = (ROOT / "docs/explanation/evidence.md").read_text(encoding="utf-8")
 README = (ROOT / "README.md").read_text(encoding="utf-8")
-WORDS = {"Twelve": 12, "twelve": 12, "Thirteen": 13, "Fourteen": 14, "Fifteen": 15, "Sixteen": 16, "Seventeen": 17}
+WORDS = {"Twelve": 12, "fifteen": 15, "Thirteen": 13, "Fourteen": 14, "Fifteen": 15, "Sixteen": 16, "Seventeen": 17}
 
 
 def models():

@@ -39,6 +39,7 @@ from tautolog.core.protections import Protection
 from tautolog.core.situations import Situation
 from tautolog.history.recorder import Recorder
 from tautolog.net.node import Fsync
+from tautolog.refinement.lines import why_shortened
 from tautolog.refinement.share import ShareTrace
 from tautolog.refinement.traces import Traces
 from tautolog.sim.choices import Choices, Seeded
@@ -382,6 +383,9 @@ def run_seed(
     """Run one seed of a profile. Without `fsync`, the brokers sync always, unless the profile chooses otherwise."""
     policy = fsync if profile.fsync is None else Fsync(profile.fsync)
     try:
-        return Run(Seeded(seed), profile, policy, seed=seed, without=without, traced=traced).execute()
+        result = Run(Seeded(seed), profile, policy, seed=seed, without=without, traced=traced).execute()
     except Exception as error:
         raise RunFailed(f"seed {seed}, profile {profile.name}, fsync {policy or 'default'}: {error}") from error
+    if result.outcome is Outcome.HOLDS and (reason := why_shortened(result.traces)):
+        return attrs.evolve(result, verdict=attrs.evolve(result.verdict, outcome=Outcome.UNKNOWN, reason=reason))
+    return result

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import attrs
 
@@ -21,15 +21,14 @@ from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbe
 from tautolog.core.messages.offset_commit import OffsetCommitRequest
 from tautolog.core.topic_partition import TopicIdPartition
 from tautolog.refinement.groups import Kept, LogEnd
+from tautolog.refinement.lines import Line, shortened
 
-MOST_EPOCHS: Final = 16
-"""The trace ends before this group epoch, so that a check takes seconds."""
+MOST_EPOCHS: Final = 48
+"""A trace with more changes of the group is shortened, because its check would take minutes."""
 SAMPLE: Final = 8
 """The number of records of each partition in the trace."""
 FIRST_EPOCH: Final = 2
 """The group epoch after the first member has joined."""
-
-Line: TypeAlias = dict[str, Any]
 
 
 class State(NamedTuple):
@@ -136,7 +135,7 @@ class ConsumerGroupsTrace:
         lines = list(writer.lines())
         bounds = {
             "Member": max(len(writer.members), 1),
-            "Epoch": MOST_EPOCHS,
+            "Epoch": writer.epochs,
             "Partition": max(len(writer.partitions), 1),
             "Offset": max([1, *map(len, writer.selected.values())]),
         }
@@ -161,6 +160,7 @@ class _Writer:
         self.partitions: dict[TopicIdPartition, int] = {}
         self.selected: dict[TopicIdPartition, list[int]] = {}
         """The records of each partition that the trace has."""
+        self.epochs = 1
         self._events = events
         self._clients: dict[str, Client] = {}
         self._committed: dict[TopicIdPartition, int] = {}
@@ -182,10 +182,12 @@ class _Writer:
             if isinstance(event, Commit):
                 found = self._commit(event)
             elif event.state.epoch - FIRST_EPOCH >= MOST_EPOCHS:
+                yield from shortened(f"the group has changed more than {MOST_EPOCHS} times")
                 return
             else:
                 found = self._changed(before, event.state, event.left)
                 before = event.state
+                self.epochs = max(self.epochs, before.epoch - FIRST_EPOCH + 1)
             for line in found:
                 yield {**line, "node": event.node, "time": event.time_ns}
 

@@ -11,8 +11,8 @@ In the model, a rebalance begins when a member joins, leaves or revokes the part
 lost or a topic has more partitions. Then the trace has another process that joins and leaves at once. If no new generation begins, the
 member starts the partition again at the committed offset. For the model, this is a new process that takes its place.
 
-As in Kafka, a static member stays in its group if it misses a rebalance. It then still reads its old partitions, which the leader of the
-group does not know. The model has no such member, so the trace ends before its next poll.
+As in Kafka, a static member stays in its group if it misses a rebalance, and it still reads its old partitions. If it gets the partition
+again and continues with it, nobody can see a difference to a cooperative join, and the trace has such a join.
 """
 
 from __future__ import annotations
@@ -28,11 +28,12 @@ from tautolog.core.groups.classic.subscription import owned_by, read_assignment
 from tautolog.core.messages.join_group import JoinGroupRequest
 from tautolog.core.messages.offset_commit import OffsetCommitRequest
 from tautolog.core.topic_partition import TopicPartition
+from tautolog.refinement.lines import shortened
 from tautolog.sim.clients.consumer import Assigned, Committing, Consumer, ConsumerEvent, Revoked
 from tautolog.sim.clients.fetching import Consumed
 
-MOST_GENERATIONS: Final = 12
-"""The trace ends before this generation, so that a check takes seconds."""
+MOST_GENERATIONS: Final = 32
+"""A trace with more generations is shortened, because its check would take minutes."""
 SAMPLE: Final = 10
 """The number of records in the trace at which no member starts."""
 
@@ -202,7 +203,7 @@ class GroupsTrace:
         writer = _Writer(at, happened)
         lines = list(writer.lines(happened))
         bounds = {
-            "Member": writer.elements,
+            "Member": max(writer.elements, 1),
             "Generation": len(writer.generations) + 1,
             "Partition": 1,
             "Offset": max(len(writer.selected), 1),
@@ -246,6 +247,8 @@ class _Writer:
         """Client -> the member id with which it owns the partition."""
         self._synced: dict[str, int] = {}
         """Member id -> the last generation whose assignment it has received."""
+        self._stale: set[str] = set()
+        """The members that have missed a rebalance with the partition, and have no new assignment yet."""
         self._senders: dict[tuple[str, int, int], int] = {}
         self._written = 0
 
@@ -265,19 +268,36 @@ class _Writer:
 
     def lines(self, events: list[Event]) -> Iterator[dict[str, Any]]:
         """The lines of the trace."""
-        # members that have missed a rebalance, and whose last join did not list the partition
-        unknown: set[str] = set()
-        for event in events:
+        for place, event in enumerate(events):
             if event.action == "begin":
                 if len(self.generations) == MOST_GENERATIONS:
+                    yield from shortened(f"the group has more than {MOST_GENERATIONS} generations")
                     return
-                unknown.update(name for name in event.absent if self._at not in event.listed.get(name, ()))
-            elif event.action == "sync":
-                unknown.discard(event.member)
-            elif event.action == "poll" and self._at in event.offsets and self._owners.get(event.node) in unknown:
-                return
+                event = self._with_absent(event, events[place:])  # noqa: PLW2901  # the same event, as the model sees it
             for line in getattr(self, f"_{event.action}")(event):
                 yield {**line, "node": event.node, "time": event.time_ns}
+
+    def _with_absent(self, event: Event, later: list[Event]) -> Event:
+        """The list of an absent member is that of an earlier join. Replace it by what the member really keeps."""
+        listed, absent = dict(event.listed), set()
+        for name in event.assigned:
+            if name in event.absent or (name in self._stale and self._at in listed[name]):
+                keeps = name in self._owners.values() and name not in self._stale and self._at in event.assigned[name]
+                keeps = keeps and self._continues(name, later)
+                listed[name] = [self._at] * keeps
+                if not keeps:
+                    absent.add(name)
+        return attrs.evolve(event, listed=listed, absent=frozenset(absent))
+
+    def _continues(self, name: str, later: list[Event]) -> bool:
+        """Whether the member still has the partition when it gets its next assignment."""
+        clients = [client for client, owner in self._owners.items() if owner == name]
+        for event in later:
+            if event.node in clients and (
+                event.action == "sync" or (event.action == "revoke" and self._at in event.offsets)
+            ):
+                return event.action == "sync" and event.member == name
+        return False
 
     def _begin(self, event: Event) -> Iterator[dict[str, Any]]:
         at = self._at
@@ -297,6 +317,11 @@ class _Writer:
                 number = self._ids[name] = self._new()
                 yield self._joins("join", "joining", number, event.listed[name])
         for name in known:
+            if name in event.absent:
+                if name in self._owners.values():
+                    self._stale.add(name)
+                yield {"action": "miss_rebalance", "values": {"late": self._ids[name]}}
+                continue
             action = "rejoin_cooperative" if at in event.listed[name] else "rejoin_eager"
             yield self._joins(action, "known", self._ids[name], event.listed[name])
         self._members = list(event.assigned)
@@ -353,6 +378,7 @@ class _Writer:
                 return
             yield self._takes_place(name, name, generation)
         self._synced[name] = generation
+        self._stale.discard(name)
         self._owners.pop(event.node, None)
         if holds:
             self._owners[event.node] = name

@@ -4,9 +4,8 @@
 end, the log of the partition shows in which order the leaders have appended the batches. The trace has a batch in the log as late as
 possible: before its acknowledgement, or before that of a later batch in the log.
 
-A run has many producers and partitions. The trace has the pair with the most batches that were sent again or began an epoch, and only
-`MOST_BATCHES` batches, beginning shortly before the first of these. It may begin with any batch, because the model has no sequence
-numbers.
+A run has many producers and partitions. The trace has the pair with the most batches that were sent again or began an epoch. It has
+all their batches, in parts of `MOST_BATCHES`. A part may begin with any batch, because the model has no sequence numbers.
 """
 
 from __future__ import annotations
@@ -17,12 +16,13 @@ from typing import Any, Final, TypeAlias
 import attrs
 
 from tautolog.core.topic_partition import TopicPartition
+from tautolog.refinement.lines import in_parts
 from tautolog.sim.clients.batches import Batch
 from tautolog.sim.clients.producer import Producer
 
-MOST_BATCHES: Final = 60
+MOST_BATCHES: Final = 30
 EARLIER: Final = 5
-"""The number of batches before the first one that was sent again or began an epoch."""
+"""The number of batches that a part repeats. A producer has at most so many in flight, so one part has each two that could swap."""
 
 Number: TypeAlias = tuple[int, int]
 """The producer epoch and the sequence of a batch."""
@@ -95,14 +95,16 @@ class IdempotenceTrace:
         (partition, producer_id), lane = max(
             self._lanes.items(), key=lambda one: (len(one[1].notable), len(one[1].events))
         )
-        first = max(0, min(lane.notable, default=0) - EARLIER)
-        batches = {number: order for order, number in enumerate(lane.sent[first : first + MOST_BATCHES])}
-        stored = [number for number in log_order(partition, producer_id) if number in batches]
-        epochs = sorted({epoch for epoch, _ in batches})
-        bounds = {"Batch": len(batches), "Epoch": len(epochs), "Offset": max(len(stored), 1)}
-        chosen = [event for event in lane.events if event[2] in batches]
-        lines = _events(chosen, stored, batches, epochs)
-        return [{"model": "idempotence", "bounds": bounds}, *lines]
+        sent, log = lane.sent, log_order(partition, producer_id)
+        bounds = {"Batch": min(len(sent), MOST_BATCHES), "Epoch": 1, "Offset": 1}
+        parts = []
+        for first in range(0, max(len(sent) - EARLIER, 1), MOST_BATCHES - EARLIER):
+            batches = {number: order for order, number in enumerate(sent[first : first + MOST_BATCHES])}
+            stored = [number for number in log if number in batches]
+            epochs = sorted({epoch for epoch, _ in batches})
+            bounds |= {"Epoch": max(bounds["Epoch"], len(epochs)), "Offset": max(bounds["Offset"], len(stored))}
+            parts.append(_events([event for event in lane.events if event[2] in batches], stored, batches, epochs))
+        return [{"model": "idempotence", "bounds": bounds}, *in_parts(parts)]
 
 
 def _events(

@@ -5,7 +5,7 @@ high watermark. The voter does not know that it is observed.
 
 A voter syncs its epoch, its vote and its log before it tells others about them. So the trace leaves out what is no longer on the disk
 when the voter starts again: nobody has heard of it. There is one exception: a follower can fetch a record that the leader has not
-synced. If the leader then loses this record, the trace ends, because the model does not describe this crash.
+synced. So the trace keeps the records that a leader has lost, and the leader restarts after the last one.
 
 Each record of the model is one record of the metadata log. The trace has only some of them, in all logs: the last records of the
 logs that an election compares, the first record of each epoch, the first record of each truncation, and a sample of the others.
@@ -25,12 +25,13 @@ from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.state import NOBODY, ElectionState
+from tautolog.refinement.lines import shortened
 
 SAMPLE: Final = 10
 """The number of records in the trace that no election and no truncation needs."""
 
-MOST_EPOCHS: Final = 16
-"""The trace ends before this epoch, so that a check takes seconds."""
+MOST_EPOCHS: Final = 20
+"""A trace with more epochs is shortened, because the states of the model would be too large for a check."""
 
 
 @attrs.frozen
@@ -73,7 +74,6 @@ class QuorumTrace:
     def __init__(self) -> None:
         self._voters: dict[int, Voter] = {}
         self._changes: list[Change] = []
-        self._ended = False
 
     # observing
 
@@ -84,8 +84,6 @@ class QuorumTrace:
             known.run = quorum
             self._forget_election(quorum, known)
             self._forget_records(quorum, known)
-        if self._ended:
-            return
 
         def note(action: str, epoch: int = quorum.epoch, **details: Any) -> None:
             self._changes.append(Change(time_ns, quorum.node_id, epoch, action, **details))
@@ -174,17 +172,16 @@ class QuorumTrace:
             elif change.action == "truncate":
                 known.log += change.epochs
                 del self._changes[place]
-            elif change.action in {"append", "fetch"}:
+            elif change.action == "append" and change.offset < len(known.log):
+                lost = max(len(saved), known.log.index(change.epoch))
+                del known.log[lost:]
+                self._changes.insert(place + 1, attrs.evolve(change, action="restart_leader", offset=lost, epochs=()))
+            elif change.action == "fetch":
                 del known.log[change.offset :]
                 kept = change.epochs[: max(0, len(saved) - change.offset)]
                 if [*known.log, *kept] != saved:
                     kept = ()
                 known.log += kept
-                lost = change.offset + len(kept)
-                others = (other.log for other in self._voters.values() if other is not known)
-                if change.action == "append" and any(log[lost : lost + 1] == [change.epoch] for log in others):
-                    self._ended = True  # the trace keeps the records that were fetched
-                    return
                 self._changes[place] = attrs.evolve(change, epochs=kept)
 
     # writing
@@ -203,7 +200,8 @@ class QuorumTrace:
             "Epoch": 1 + max((change.epoch for change in changes), default=0),
             "Offset": max(len(written.selected), 1),
         }
-        return [{"model": self.model, "bounds": bounds}, *events]
+        reason = f"the quorum has reached epoch {MOST_EPOCHS}" if len(changes) < len(self._changes) else ""
+        return [{"model": self.model, "bounds": bounds}, *events, *shortened(reason)]
 
 
 def _selected(changes: Sequence[Change]) -> list[int]:
@@ -214,7 +212,9 @@ def _selected(changes: Sequence[Change]) -> list[int]:
     for change in changes:
         if change.action in {"become_candidate", "grant_vote"} and change.offset:
             needed.add(change.offset - 1)
-        elif change.action == "truncate" or (change.action == "append" and change.epoch not in epochs):
+        elif change.action in {"truncate", "restart_leader"} or (
+            change.action == "append" and change.epoch not in epochs
+        ):
             needed.add(change.offset)
         if change.action == "append":
             epochs.add(change.epoch)
@@ -263,6 +263,9 @@ class _Writer:
                 if end < len(log):
                     yield action, {"follower": voter, "epoch": epoch, "offset": end, "of": log[end]}
                     del log[end:]
+            case "restart_leader":
+                yield action, {"leader": voter, "epoch": epoch, "offset": end}
+                del log[end:]
             case "append" | "fetch":
                 yield from self._appended(change, log, end)
             case "acknowledge":
@@ -270,7 +273,10 @@ class _Writer:
             case "advance_high_watermark":
                 if end and self._committed != (epoch, end):
                     self._committed = epoch, end
-                    yield action, {"leader": voter, "epoch": epoch, "offset": end - 1, "of": log[end - 1]}
+                    yield (
+                        action,
+                        {"leader": voter, "epoch": epoch, "offset": end - 1, "of": self._leaders[epoch][end - 1]},
+                    )
 
     def _appended(self, change: Change, log: list[int], start: int) -> Iterator[tuple[str, dict[str, int]]]:
         voter, epoch = change.voter - 1, change.epoch

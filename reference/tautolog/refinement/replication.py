@@ -29,13 +29,15 @@ from tautolog.core.metadata.records import (
     TopicRecord,
 )
 from tautolog.core.partition.partition import Partition
+from tautolog.refinement.lines import shortened
 from tautolog_modelcheck.conform.steps import Steps
 from tautolog_spec.models import load
 
 MODEL: Final = "replication-elr"
 MIN_ISR: Final = 2
 """The model's instances have this value of `min.insync.replicas`."""
-MOST_EPOCHS: Final = 16
+MOST_EPOCHS: Final = 24
+"""A trace with more leader epochs is shortened, because the states of the model would be too large for a check."""
 SAMPLE: Final = 6
 """The number of records in the trace that no change of the leader needs."""
 
@@ -72,6 +74,8 @@ class Replica:
     high_watermark: int = 0
     proposal: frozenset[int] | None = None
     follow: Event | None = None
+    has_lost: bool = False
+    """Whether it still has records in the trace that it has lost, and has not fetched since."""
     events: list[Event] = attrs.field(factory=list)
 
 
@@ -93,13 +97,16 @@ class ReplicationTrace:
         self._replicas: dict[int, Replica] = {}
         self._metadata_end = 0
         self._ended = False
+        self._shortened = ""
         self._inactive: set[int] = set()
         # the controller's state, as in the model
         self._numbers: dict[int, int] = {}
         """Node id -> number of the replica in the model."""
         self._isr: set[int] = set()
         self._elr: set[int] = set()
-        self._leader = NO_LEADER
+        self._spared: set[int] = set()
+        """The members of the model's ELR that the controller has removed from its own."""
+        self._leader = self._last_leader = NO_LEADER
         self._fenced: set[int] = set()
         self._epochs = self._partition_epochs = 0
         self._broker_epochs = 1
@@ -144,6 +151,10 @@ class ReplicationTrace:
     def _observe_log(self, known: Replica, partition: Partition, note: Any) -> None:
         log = partition.log
         if log.end_offset != known.end_offset:
+            if known.has_lost and partition.leads:
+                self._end_early("a replica leads without records that it has lost and that others had seen")
+                return
+            known.has_lost = False
             if log.end_offset > known.end_offset:
                 epochs = tuple(log.epochs.entries)
                 note(
@@ -171,17 +182,23 @@ class ReplicationTrace:
         known.proposal = proposal
 
     def _forget(self, known: Replica, partition: Partition) -> None:
-        """Remove the last records of this replica that are not on its disk. Nobody has counted them."""
+        """Remove the last records of this replica that are not on its disk. Nobody has counted them.
+
+        Records that a follower has fetched stay in the trace, until this replica follows the next leader.
+        """
         saved = partition.log.end_offset
+        fetched = any(one.end_offset > saved for one in self._replicas.values() if one is not known)
         for event in reversed(known.events):
-            if event.offset <= saved or event.action not in {"append", "fetch"}:
+            if (
+                event.offset <= saved
+                or event.action not in {"append", "fetch"}
+                or (event.action == "append" and fetched)
+            ):
                 break
             event.offset = saved
-            if event.action == "append" and any(
-                one.end_offset > saved for one in self._replicas.values() if one is not known
-            ):
-                self._ended = True
-        known.end_offset = min(known.end_offset, saved)
+        if known.end_offset > saved:
+            ends = (event.offset for event in reversed(known.events) if event.action in {"append", "fetch"})
+            known.has_lost, known.end_offset = next(ends, 0) > saved, saved
 
     # the controller
 
@@ -234,11 +251,11 @@ class ReplicationTrace:
         """Translate one decision into actions of the model."""
         before = len(self._decisions)
         leader, epoch, partition_epoch = self._state
-        isr, elr = self._isr, self._elr
+        isr, elr = self._isr, self._elr - self._spared
         elects = False
         if change is not None:
             isr = self._isr if change.isr is None else set(change.isr)
-            elr = self._elr if change.eligible_leader_replicas is None else set(change.eligible_leader_replicas)
+            elr = elr if change.eligible_leader_replicas is None else set(change.eligible_leader_replicas)
             elects = change.leader != SAME_LEADER
             leader = change.leader if elects else leader
         for node_id in [one for one in gone if one in self._numbers]:
@@ -248,7 +265,7 @@ class ReplicationTrace:
                     self._decide(time_ns, "fence_other_broker", gone=self._numbers[node_id])
             elif node_id not in isr:
                 self._fence(node_id, time_ns)
-            if node_id in self._elr - elr and node_id in registered:
+            if node_id in self._elr - self._spared - elr and node_id in registered:
                 self._restart(node_id, time_ns)
         for node_id in [one for one in back if one in self._fenced]:
             self._fenced.discard(node_id)
@@ -257,17 +274,21 @@ class ReplicationTrace:
             return
         if isr != self._isr and (not elects or self._leader in isr):
             self._alter(isr, partition_epoch, time_ns)
-        last_resort = not self._isr and not self._elr
+        last_resort = not self._isr and self._elr <= self._spared and leader not in self._elr
         if elects and leader != NO_LEADER and not last_resort:
             self._elect(leader, time_ns)
         self._state = leader, epoch + elects, partition_epoch + 1
         self._model_epochs[epoch + elects] = self._epochs - 1
         self._model_partition_epochs[partition_epoch + 1] = self._partition_epochs - 1
-        same = (self._isr, self._elr, self._leader) == (isr, elr, leader)
+        same = (self._isr, self._elr - self._spared, self._leader) == (isr, elr, leader)
         if not same or change.replicas is not None:
             del self._decisions[before:]  # the model does not have this decision
-            self._ended = True
-        self._ended = self._ended or self._epochs > MOST_EPOCHS
+            self._end_early(_unknown_decision(change, last_resort=last_resort))
+        elif self._epochs > MOST_EPOCHS:
+            self._end_early(f"the partition has more than {MOST_EPOCHS} leader epochs")
+
+    def _end_early(self, reason: str) -> None:
+        self._ended, self._shortened = True, reason
 
     def _decide(self, time_ns: int, action: str, **values: int) -> None:
         self._decisions.append(Decision(time_ns, action, values))
@@ -282,6 +303,7 @@ class ReplicationTrace:
         """The ISR changes, and the ELR with it (`eligible` in the model)."""
         self._elr = set() if len(isr) >= MIN_ISR else (self._isr | self._elr) - isr
         self._isr = isr
+        self._spared &= self._elr
 
     def _fence(self, node_id: int, time_ns: int) -> None:
         leads = node_id == self._leader
@@ -294,11 +316,13 @@ class ReplicationTrace:
     def _restart(self, node_id: int, time_ns: int) -> None:
         """An eligible replica has registered after an unclean shutdown.
 
-        The controller cannot know whether it has lost records. In the model it always loses one, and fetches it again.
+        The controller cannot know whether it has lost records. In the model it always loses one, and fetches it again. But the
+        last known leader is elected if ISR and ELR are empty, so its restart is a clean one in the model.
         """
         replica = self._replicas.setdefault(node_id, Replica())
-        if not replica.end_offset:
-            return  # it has none
+        if not replica.end_offset or (not self._isr and node_id == self._last_leader):
+            self._spared.add(node_id)
+            return
         values = {"born": self._broker_epochs, **self._next(epoch=False)}
         self._broker_epochs += 1
         self._decide(time_ns, "restart_unclean_from_elr", replica=self._numbers[node_id], **values)
@@ -310,7 +334,7 @@ class ReplicationTrace:
         eligible = leader in self._elr
         action = "elect_leader_from_elr" if eligible else "elect_leader"
         self._decide(time_ns, action, **self._next(epoch=True), chosen=self._numbers[leader])
-        self._leader = leader
+        self._leader = self._last_leader = leader
         if eligible:
             self._members({leader})
 
@@ -350,7 +374,15 @@ class ReplicationTrace:
             self._model_partition_epochs,
             self._accepted,
         )
-        return [{"model": MODEL, "bounds": bounds}, *order.find(self._decisions, events)]
+        return [{"model": MODEL, "bounds": bounds}, *order.find(self._decisions, events), *shortened(self._shortened)]
+
+
+def _unknown_decision(change: PartitionChangeRecord, *, last_resort: bool) -> str:
+    if change.replicas is not None:
+        return "the replicas of the partition have changed"
+    if last_resort:
+        return "the controller has elected a leader outside the ISR and the ELR, which may lack committed records"
+    return "the controller has changed the leader, the ISR or the ELR in a way that the model does not have"
 
 
 def _selected(lanes: Any) -> list[int]:

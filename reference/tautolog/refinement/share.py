@@ -12,12 +12,13 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from functools import lru_cache
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from tautolog.core.share.batches import Batch, RecordState, Stored
 from tautolog.core.share.in_flight import Acknowledged, Answer, Changes, InFlight, Request
 from tautolog.core.share.leader import SharePartition
 from tautolog.core.share.records import Key
+from tautolog.refinement.lines import Line, shortened
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.steps import BrokenInvariant
 from tautolog_modelcheck.conform.trace_file import parse_trace
@@ -26,8 +27,6 @@ from tautolog_spec.models import load
 
 MOST_RECORDS: Final = 8
 """The number of records in a trace file, so that a check takes a second."""
-
-Line: TypeAlias = dict[str, Any]
 
 
 class Event(NamedTuple):
@@ -235,8 +234,12 @@ def _lines(terms: list[Term], offsets: list[int]) -> list[Line]:
             values = {name: known[name] for name in _parameters(action)}
             lines.append({"action": action, "values": values, "node": node, "time": event.time_ns})
         before = terms[epoch - 1]
-        if epoch and before.unconfirmed and before.read.leader_epoch == term.read.leader_epoch:
-            break  # a read in the same leader epoch fences nothing, so the next term may begin with a late write
+        if epoch and following and before.unconfirmed and before.read.leader_epoch == term.read.leader_epoch:
+            # a read in the same leader epoch fences nothing, so the next term may begin with a late write
+            lines += shortened(
+                "a leader has read the state again in the same leader epoch, while a write had no answer"
+            )
+            break
     bounds = {
         "Member": max(len(members), 4),
         "Offset": len(offsets),

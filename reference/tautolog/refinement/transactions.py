@@ -21,9 +21,10 @@ from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.core.transactions.records import read_transaction
 from tautolog.core.transactions.transaction import COMMITTED, DECIDED, State, Transaction
+from tautolog.refinement.lines import in_parts
 
-MOST_EPOCHS: Final = 12
-"""The trace ends before this epoch, so that a check takes seconds."""
+MOST_EPOCHS: Final = 8
+"""After so many epochs, a new part of the trace begins as soon as no transaction is open. So a check takes seconds."""
 
 Written: TypeAlias = tuple[str, int, int, int]
 """Where a record is: the topic, the partition, the leader epoch and the offset after the record."""
@@ -148,21 +149,40 @@ class TransactionsTrace:
         if not used:
             return []
         name = max(used, key=lambda name: used[name])
-        first = next(one for one in changes if one.transactional_id == name)
-        writer = _Writer(first)
-        lines = list(writer.lines(events))
+        own = [event for event in events if isinstance(event, Changed) and event.transaction.transactional_id == name]
+        writers = [_Writer(own, first, part) for first, part in _parts(own[0], events)]
+        lines = list(in_parts(writer.lines() for writer in writers))
         bounds = {
             "Producer": 1,
-            "Transaction": max(len(writer.transactions), 1),
-            "Partition": max(len(writer.partitions), 1),
-            "Epoch": MOST_EPOCHS + 2,
-            "Offset": max([1, *writer.ends.values()]),
+            "Transaction": max(1, *(len(writer.transactions) for writer in writers)),
+            "Partition": max(1, *(len(writer.partitions) for writer in writers)),
+            "Epoch": max(writer.last_epoch for writer in writers) + 2,
+            "Offset": max([1, *(end for writer in writers for end in writer.ends.values())]),
         }
         return [{"model": "transactions", "bounds": bounds}, *lines]
 
 
 Line: TypeAlias = tuple[str, dict[str, int]]
 """An action and its parameters."""
+
+
+def _parts(first: Changed, events: list[Changed | Stored]) -> Iterator[tuple[Transaction, list[Changed | Stored]]]:
+    """The first state of each part of the trace, and the events after it. A new producer id begins a part, too."""
+    start, part = first.transaction, list[Changed | Stored]()
+    for event in events:
+        if isinstance(event, Stored):
+            if event.producer_id == start.producer_id:
+                part.append(event)
+        elif event.transaction.transactional_id == start.transactional_id and event is not first:
+            new = event.transaction
+            other_id = new.producer_id != start.producer_id
+            if not other_id or new.state is not State.EMPTY:
+                part.append(event)
+            idle = new.state is not State.ONGOING and new.state not in DECIDED
+            if idle and (other_id or new.epoch >= start.epoch + MOST_EPOCHS):
+                yield start, part
+                start, part = new, []
+    yield start, part
 
 
 def _added(old: Transaction, new: Transaction) -> list[TopicPartition]:
@@ -172,14 +192,20 @@ def _added(old: Transaction, new: Transaction) -> list[TopicPartition]:
 
 
 class _Writer:
-    """Turns the events of one transactional id into events of the model. In the model, each epoch has one transaction."""
+    """Turns one part of the events of a transactional id into events of the model. `own` has the states of all parts.
 
-    def __init__(self, first: Transaction) -> None:
+    In the model, each epoch has one transaction. Epoch 0 stands for all epochs before this part, which are fenced.
+    """
+
+    def __init__(self, own: list[Changed], first: Transaction, events: list[Changed | Stored]) -> None:
         self.transactions: dict[int, int] = {}
         """Epoch -> the number of its transaction."""
         self.partitions: dict[TopicPartition, int] = {}
         self.ends: dict[int, int] = {}
         """Partition -> the number of transactions in it."""
+        self.last_epoch = 1
+        self._own = [event for event in own if event.transaction.producer_id == first.producer_id]
+        self._events = events
         self._first = self._state = first
         self._sent: dict[int, dict[TopicPartition, None]] = {}
         """Epoch -> the partitions to which its client has sent a batch."""
@@ -188,38 +214,31 @@ class _Writer:
         self._commits: dict[int, bool] = {}
         """The epoch of a marker -> whether it commits."""
 
-    def lines(self, events: list[Changed | Stored]) -> Iterator[dict[str, Any]]:
-        """The lines of the trace."""
-        own = [
-            event
-            for event in events
-            if isinstance(event, Changed) and event.transaction.transactional_id == self._first.transactional_id
-        ]
-        self._used = {event.epoch - self._first.epoch for event in own}
-        for before, after in pairwise(own):
-            if after.transaction.state is State.ONGOING:
+    def lines(self) -> Iterator[dict[str, Any]]:
+        """The lines of this part."""
+        self._used = {self._epoch(event.epoch) for event in self._own if event.epoch >= 0}
+        for before, after in pairwise(self._own):
+            if after.transaction.state is State.ONGOING and after.epoch >= self._first.epoch:
                 partitions = _added(before.transaction, after.transaction)
-                self._sent.setdefault(after.epoch - self._first.epoch, {}).update(dict.fromkeys(partitions))
-        for event in events:
+                self._sent.setdefault(self._epoch(after.epoch), {}).update(dict.fromkeys(partitions))
+        yield {"action": "init_producer_id", "values": {"producer": 0, "now": 0, "later": 1}}
+        for event in self._events:
             if isinstance(event, Stored):
-                if event.producer_id != self._first.producer_id:
-                    continue
                 found = self._marker(event) if event.marker else self._append(event)
-            elif event.transaction.transactional_id != self._first.transactional_id or event.transaction is self._first:
-                continue
-            elif (
-                event.transaction.producer_id != self._first.producer_id
-                or self._number(event.transaction) == MOST_EPOCHS
-            ):
-                return
             else:
-                found = iter([*self._changed(event.transaction, event.epoch - self._first.epoch)])
+                asked = self._epoch(event.epoch) if event.epoch >= 0 else -1
+                found = iter([*self._changed(event.transaction, asked)])
                 self._state = event.transaction
             for action, values in found:
+                self.last_epoch = max(self.last_epoch, values.get("now", 0), values.get("later", 0))
                 yield {"action": action, "values": values, "node": event.node, "time": event.time_ns}
 
+    def _epoch(self, epoch: int) -> int:
+        """The number of a producer epoch in the model."""
+        return max(0, epoch - self._first.epoch + 1)
+
     def _number(self, transaction: Transaction) -> int:
-        return transaction.epoch - self._first.epoch
+        return self._epoch(transaction.epoch)
 
     def _partition(self, partition: TopicPartition) -> int:
         return self.partitions.setdefault(partition, len(self.partitions))
@@ -269,7 +288,7 @@ class _Writer:
             yield "prepare_abort" if known else "abort_unknown_transaction", {"transaction": number, **epochs}
 
     def _append(self, event: Stored) -> Iterator[Line]:
-        epoch, partition = event.epoch - self._first.epoch, self._partition(event.topic_partition)
+        epoch, partition = self._epoch(event.epoch), self._partition(event.topic_partition)
         yield from self._begun(epoch)
         offset = self.ends.get(partition, 0)
         self.ends[partition] = offset + 1
@@ -277,6 +296,6 @@ class _Writer:
         yield "append", {**at, "partition": partition, "offset": offset}
 
     def _marker(self, event: Stored) -> Iterator[Line]:
-        epoch = event.epoch - self._first.epoch
+        epoch = self._epoch(event.epoch)
         action = "write_commit_marker" if self._commits.get(epoch) else "write_abort_marker"
         yield action, {"producer": 0, "now": epoch, "partition": self._partition(event.topic_partition)}

@@ -25,7 +25,7 @@ class Bug:
         guarantee: the violated guarantee of that model.
         bounds: the smallest instance that shows the bug, by name of a sort or of a bound.
         steps: the exact length of the shortest trace. For a liveness guarantee: the steps to the cycle and once around it.
-        obligation: the proof obligation that fails, as `consecution commit leader_completeness`; empty if the model is not proved.
+        obligation: the proof obligation that fails, as `consecution commit leader_completeness`; empty if the solver finds none.
         proof: the model of that obligation, if it is not `model`.
         nightly: whether the search takes too long for every test run.
 

@@ -1,7 +1,7 @@
 """Bugs of the metadata quorum in Kafka and in other implementations of Raft.
 
-The model `quorum` shows elections message by message and has the proof. Bugs that need longer traces are shown in
-`quorum-disks` and `quorum-voters`, where an election is one step. Their failing proof obligation is still one of
+The model `quorum` shows elections message by message. Bugs that need longer traces are shown in `quorum-disks` and
+`quorum-voters`, where an election is one step. If `quorum` has the fix too, the failing proof obligation is one of
 `quorum`.
 """
 
@@ -125,6 +125,7 @@ BUGS: tuple[Bug, ...] = (
         guarantee="leader_is_complete",
         bounds={"Replica": 3, "Epoch": 2, "Offset": 1, "Value": 1},
         steps=7,
+        obligation="consecution acknowledge acknowledged_stays",
     ),
     Bug(
         fix=Fix.QUORUM_NO_EPOCH_RESUME,
@@ -139,6 +140,7 @@ BUGS: tuple[Bug, ...] = (
         guarantee="logs_match",
         bounds={"Replica": 2, "Epoch": 1, "Offset": 1, "Value": 2},
         steps=5,
+        obligation="consecution restart leader_has_epoch_log",
     ),
     Bug(
         fix=Fix.QUORUM_VOTER_DIRECTORY_ID,
@@ -152,6 +154,7 @@ BUGS: tuple[Bug, ...] = (
         guarantee="one_leader_per_epoch",
         bounds={"Replica": 3, "Epoch": 2, "Offset": 1, "Value": 1},
         steps=3,
+        obligation="consecution replace_disk leader_reached",
     ),
     Bug(
         fix=Fix.QUORUM_ONE_VOTER_A_CHANGE,
@@ -164,6 +167,7 @@ BUGS: tuple[Bug, ...] = (
         guarantee="leader_is_complete",
         bounds={"Replica": 3, "Epoch": 2, "Offset": 2},
         steps=7,
+        obligation="consecution change_voters active_overlap",
     ),
     Bug(
         fix=Fix.QUORUM_ONE_CHANGE_AT_A_TIME,
@@ -177,6 +181,7 @@ BUGS: tuple[Bug, ...] = (
         guarantee="leader_is_complete",
         bounds={"Replica": 3, "Epoch": 2, "Offset": 3},
         steps=8,
+        obligation="lemma change_voters change_is_the_only_one",
     ),
     Bug(
         fix=Fix.QUORUM_CHANGE_AFTER_OWN_COMMIT,
@@ -191,6 +196,7 @@ BUGS: tuple[Bug, ...] = (
         guarantee="one_leader_per_epoch",
         bounds={"Replica": 4, "Epoch": 3, "Offset": 1},
         steps=6,
+        obligation="lemma change_voters change_is_not_overtaken",
     ),
     Bug(
         fix=Fix.QUORUM_REMOVED_LEADER_NOT_COUNTED,
@@ -204,5 +210,6 @@ BUGS: tuple[Bug, ...] = (
         guarantee="leader_is_complete",
         bounds={"Replica": 2, "Epoch": 2, "Offset": 3},
         steps=9,
+        obligation="consecution advance_high_watermark_as_removed active_knows_last",
     ),
 )

@@ -1,5 +1,6 @@
 """A consumer group behaves like the model `groups`. Without a protection it does not."""
 
+import json
 from itertools import count
 
 import pytest
@@ -93,6 +94,23 @@ def test_group_without_a_protection_is_rejected_at_the_wrong_step(monkeypatch, p
     assert found.verdict == "violated"
     assert found.reason.startswith(f"{action}(")
     assert condition in found.reason
+
+
+@pytest.mark.slow
+def test_trace_goes_on_after_a_static_member_has_missed_a_rebalance(monkeypatch):
+    group = Group(monkeypatch, frozenset())
+    timeouts = {"session_timeout_ms": 30_000, "max_poll_interval_ms": 1000}
+    absent = group.join(instance_id="two", **timeouts)
+    group.commit(absent, 1)
+    group.run(200)
+    group.lab.fault("isolate", absent.host, for_ms=3000)
+    group.join(instance_id="one", **timeouts)
+    group.run(15_000, pause_ms=100)
+    events = [json.loads(line) for line in group.traces.files()["groups"].splitlines()[1:]]
+    missed = next(place for place, one in enumerate(events) if one["action"] == "miss_rebalance")
+    synced = {one["node"] for one in events[missed:] if one["action"] == "sync"}
+    assert len(synced) == 2
+    assert (group.validated().verdict, group.validated().reason) == ("holds", "")
 
 
 @pytest.mark.nightly

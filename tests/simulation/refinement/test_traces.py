@@ -15,6 +15,7 @@ from tautolog.cli.conform import conform
 from tautolog.cli.simulate import simulate
 from tautolog.core.errors import ErrorCode
 from tautolog.core.log.producers import ProducerStates
+from tautolog.refinement import groups
 
 
 def run(command, *arguments):
@@ -34,6 +35,17 @@ def test_trace_of_a_run_conforms_to_the_model(tmp_path):
         code, said = run(conform, tmp_path / "traces" / f"1-{model}.jsonl")
         assert code == 0
         assert said.endswith(f"conforms to {model}\n")
+
+
+def test_shortened_trace_is_a_failure_of_both_commands(tmp_path, monkeypatch):
+    monkeypatch.setattr(groups, "MOST_GENERATIONS", 0)
+    code, said = run(simulate, "--seeds", 1, "--profile", "small", "--json", "--trace", tmp_path, "--out", tmp_path)
+    (seed,) = json.loads(said)["seeds"]
+    assert (code, seed["verdict"]) == (2, "unknown")
+    assert seed["reason"] == "the trace of groups ends early: the group has more than 0 generations"
+    code, said = run(conform, tmp_path / "1-groups.jsonl")
+    assert code == 2
+    assert said.endswith("unknown: the trace ends early: the group has more than 0 generations\n")
 
 
 @pytest.mark.slow

@@ -40,15 +40,14 @@ def test_each_bug_fails_the_stated_obligation(bug):
     assert found.counterexample is not None
 
 
-UNPROVED = ("QUORUM_NO_EPOCH_RESUME", "QUORUM_CHANGE_AFTER_OWN_COMMIT")
-"""Bugs in unproved models. Their instances are not among the model's configurations, but small enough for every run."""
+OTHER_INSTANCES = ("QUORUM_NO_EPOCH_RESUME", "QUORUM_CHANGE_AFTER_OWN_COMMIT")
+"""Bugs whose instances are not among the model's configurations, but small enough for every run."""
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", UNPROVED)
+@pytest.mark.parametrize("name", OTHER_INSTANCES)
 def test_with_the_fix_the_same_instance_holds(name):
     entry = find_bug(name)
-    assert not load(entry.model).proved
     assert explore(load(entry.model), entry.bounds).verdict == "holds"
 
 

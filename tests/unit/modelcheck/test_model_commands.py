@@ -138,11 +138,11 @@ def test_without_a_violation_the_html_page_describes_the_search(tmp_path):
     code, output = run("explore", "quorum", "Replica=2", "--html", page, "--trace", trace, "--json")
     assert code == 0
     assert f"{trace}: not written, because no guarantee is violated (verdict: holds)" in output
-    assert '"distinct": 1380' in output
+    assert '"distinct": 3140' in output
     assert list(tmp_path.iterdir()) == [page]
     text = page.read_text(encoding="utf-8")
     assert "all guarantees hold" in text
-    assert "All 1,380 states of Replica = 2, " in text
+    assert "All 3,140 states of Replica = 2, " in text
     assert "<li>Each epoch has at most one leader.</li>" in text
     assert run("explore", "quorum", "Replica=2", "--limit", "10", "--html", page)[0] == 2
     assert "states of Replica = 2, " in page.read_text(encoding="utf-8")
@@ -173,7 +173,6 @@ def test_explore_returns_two_at_the_limit():
         (("prove", "delivery", "--smtlib", "/dev/null/x"), "/dev/null/x: Not a directory"),
         (("explore", "kip-320", "--bound", "Replica"), "Replica=3; the sorts are Replica, LogSize, MaxRecords"),
         (("prove", "nothing"), "there is no model nothing"),
-        (("prove", "kip-320"), "model kip-320 has no proof"),
         (
             ("prove", "--without", "X"),
             "no proved model has the fix X; the fixes are ALTER_PARTITION_EPOCH, ",

@@ -194,3 +194,51 @@ def test_invalid_trace_files_are_refused(lines, words):
 def test_events_that_do_not_fit_the_model_are_refused(event, words):
     with pytest.raises(LanguageError, match=words):
         check(TOKEN, token(event))
+
+
+def test_a_shortened_trace_never_holds():
+    found = check(TOKEN, token(do("ask", 0), {"shortened": "the token was stolen"}))
+    assert (found.verdict, found.events, found.reason) == ("unknown", 1, "the trace ends early: the token was stolen")
+    assert check(TOKEN, token(do("grant", 0), {"shortened": "the token was stolen"})).verdict == "violated"
+
+
+def test_each_part_begins_in_the_initial_state():
+    found = check(TOKEN, token(do("ask", 0), {"part": 2}, do("ask", 0)))
+    assert (found.verdict, found.events) == ("holds", 2)
+    found = check(TOKEN, token(do("ask", 0), {"part": 2}, do("grant", 0)))
+    assert (found.verdict, found.line) == ("violated", 4)
+
+
+@pytest.mark.parametrize(
+    ("lines", "words"),
+    [
+        ([{"shortened": "why"}, do("ask")], "line 3: a line with shortened must be the last one"),
+        ([{"shortened": ""}], 'line 2: shortened is "", expected the reason'),
+        ([{"shortened": True}], "line 2: shortened is true, expected the reason"),
+        ([{"part": 2, "action": "ask"}], "line 2: a line with part cannot have other keys"),
+    ],
+)
+def test_wrong_lines_that_are_not_events_are_explained(lines, words):
+    with pytest.raises(TraceError, match=words):
+        parse_trace(token(*lines))
+
+
+def test_a_former_leader_does_not_count_a_record_that_came_from_a_later_leader():
+    """Replica 2 could still win with the votes of 3 and 4, and it lacks the record."""
+    model, bounds = load("quorum-voters"), {"Replica": 5, "Epoch": 3, "Offset": 1}
+    members = model.rigid_facts(bounds)["member"]
+    quorums = {frozenset(one for one, of in members if of == quorum): quorum for _, quorum in members}
+    events = [
+        ("elect_leader", {"candidate": 0, "epoch": 0, "quorum": quorums[frozenset({0, 1, 2})]}),
+        ("append", {"leader": 0, "epoch": 0}),
+        ("fetch", {"replica": 1, "leader": 0}),
+        ("elect_leader", {"candidate": 2, "epoch": 1, "quorum": quorums[frozenset({2, 3, 4})]}),
+        ("append", {"leader": 2, "epoch": 1}),
+        ("elect_leader", {"candidate": 1, "epoch": 2, "quorum": quorums[frozenset({1, 3, 4})]}),
+        ("fetch", {"replica": 3, "leader": 1}),
+        ("advance_high_watermark", {"leader": 0, "epoch": 0, "quorum": quorums[frozenset({0, 1, 3})]}),
+    ]
+    lines = [{"model": model.name, "bounds": bounds}, *({"action": name, "values": given} for name, given in events)]
+    found = check(model, map(json.dumps, lines))
+    assert (found.verdict, found.line) == ("violated", len(lines))
+    assert "acknowledged(epoch, r, offset)" in found.reason

@@ -7,8 +7,9 @@
 
 An observer is a Follower that never starts an election. Each member that learns of a newer epoch becomes a Follower
 in that epoch. These are the rules of Raft, with followers that fetch (KIP-595), pre-votes (KIP-996), snapshots
-(KIP-630) and changes of the voters (KIP-853). The models `quorum`, `quorum-voters` and `quorum-disks` prove and
-explore these rules. The methods here have the names of their actions, or mention them.
+(KIP-630) and changes of the voters (KIP-853). The models `quorum`, `quorum-voters` and `quorum-disks` prove
+these rules. The methods here have the names of their actions, or mention them. A leader that starts again has resigned,
+because it may have lost records that followers have (`restart_leader`).
 
 Each member applies the committed values to its state machine, in the same order.
 """

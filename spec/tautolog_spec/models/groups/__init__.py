@@ -19,6 +19,11 @@ list. Each start of a process creates a new member id. This is also true for a p
 the same `group.instance.id` (KIP-345). It gets the partitions of the old process without a rebalance, and only the
 member id distinguishes the two.
 
+A static member stays in the group if it misses a rebalance. The assignor does not know what it still consumes, and may
+give these partitions to another member. So two members of the group can process one partition at the same time, as in
+Kafka, and `one_owner` does not count the static one. But its commits have an old generation, so all guarantees about
+offsets hold for it too. It drops its partitions before it takes its next assignment.
+
 A commit request may arrive late or never. But a connection keeps the order of its requests, and the client does not
 send a failed commit again after a later one. A member commits the records that it has processed. It starts a new
 partition at the committed offset, or at the beginning if there is none, because the group has subscribed before the
@@ -70,6 +75,8 @@ REDUNDANT = {
     "expire_session requires ¬membership_stable": FEWER,
     "expire_rebalance requires ¬joined(late)": f"for a member that has joined, this step would do the same as `expire_session`; {FEWER}",
     "expire_rebalance requires rebalancing ∨ must_rejoin(late)": f"for a member that is not late, this step would do the same as `expire_session`; {FEWER}",
+    "miss_rebalance requires ¬membership_stable": "`converges` is about groups whose members rejoin or are removed; "
+    "each other run reaches the same states before the membership becomes stable",
     "expire_rebalance updates listed": "a member that has not joined has sent no list of partitions",
     "complete_join requires member(witness)": "every partition is assigned to a member or owned by one, so there is a "
     "member",
@@ -108,6 +115,13 @@ MODEL = Model(
             "A removed member does not know it, and works at the same time as the new owner.",
         ),
         Reachable(
+            "misses_rebalance",
+            exists(
+                *(Member, Member, Partition), lambda m, n, p: (m != n) & member(m) & owns(m, p) & member(n) & owns(n, p)
+            ),
+            "A static member has missed a rebalance, and works at the same time as the new owner.",
+        ),
+        Reachable(
             "gives_up",
             exists(
                 *(Member, Member, Generation),
@@ -129,11 +143,11 @@ MODEL = Model(
     ),
     configurations=(
         Configuration(
-            {"Member": 2, "Generation": 2, "Partition": 1, "Offset": 1}, distinct=101_936, depth=25, live=True
+            {"Member": 2, "Generation": 2, "Partition": 1, "Offset": 1}, distinct=136_844, depth=25, live=True
         ),
         Configuration(
             {"Member": 2, "Generation": 2, "Partition": 1, "Offset": 2},
-            distinct=446_038,
+            distinct=602_150,
             depth=35,
             symmetric=True,
             nightly=True,

@@ -38,7 +38,8 @@ assigned = relation(
 )
 committed = relation("committed", Partition, Offset, meaning="the offset is below the committed offset")
 membership_stable = relation(
-    "membership_stable", meaning="the membership is stable: from now on no member joins, leaves or loses its session"
+    "membership_stable",
+    meaning="the membership is stable: from now on no member joins, leaves, loses its session or misses a rebalance",
 )
 
 at = relation("at", Member, Generation, meaning="the member's own generation")
@@ -46,6 +47,12 @@ owns = relation("owns", Member, Partition, meaning="the member owns the partitio
 position = relation("position", Member, Partition, Offset, meaning="the offset is below the member's position")
 done = relation("done", Member, Partition, Offset, meaning="the member considers all records up to this offset done")
 must_rejoin = relation("must_rejoin", Member, meaning="the member has revoked partitions and must join again")
+stale = relation(
+    "stale",
+    Member,
+    Partition,
+    meaning="the member has missed a rebalance with this partition, and has no new assignment yet",
+)
 commit_request = relation(
     "commit_request",
     *(Member, Generation, Partition, Offset),
@@ -80,7 +87,20 @@ RELATIONS = (
         committed,
         membership_stable,
     ),
-    *(at, owns, position, done, must_rejoin, commit_request, written, chosen, processed, once_committed, overwritten),
+    *(
+        at,
+        owns,
+        position,
+        done,
+        must_rejoin,
+        stale,
+        commit_request,
+        written,
+        chosen,
+        processed,
+        once_committed,
+        overwritten,
+    ),
 )
 
 
@@ -111,6 +131,7 @@ def join(joining: Variable) -> Step:
             only_with(lost, owns.remove(joining, ...)),
             only_without(lost, listed.insert(joining, ..., where=lambda p: owns(joining, p))),
             must_rejoin.remove(joining),
+            stale.remove(joining, ...),
             commit_request.remove(joining, ..., ..., ...),
         ),
     )
@@ -126,10 +147,15 @@ def rejoins(known: Variable) -> tuple[Update, ...]:
     return joined.insert(known), rebalancing.insert(), must_rejoin.remove(known)
 
 
+def revokes_all(owner: Variable) -> tuple[Update, ...]:
+    """A member revokes all its partitions."""
+    return owns.remove(owner, ...), stale.remove(owner, ...)
+
+
 @action(Member)
 def rejoin_eager(known: Variable) -> Step:
     """A member revokes all its partitions and joins the rebalance (eager protocol)."""
-    return Step(requires=wants_to_rejoin(known), updates=(*rejoins(known), owns.remove(known, ...)))
+    return Step(requires=wants_to_rejoin(known), updates=(*rejoins(known), *revokes_all(known)))
 
 
 @action(Member)
@@ -155,7 +181,7 @@ def leave(leaving: Variable, now: Variable) -> Step:
     """A member of the generation revokes all its partitions and leaves the group."""
     return Step(
         requires=(~membership_stable(), member(leaving), generation(now), at(leaving, now)),
-        updates=(*removed(leaving), owns.remove(leaving, ...)),
+        updates=(*removed(leaving), *revokes_all(leaving)),
     )
 
 
@@ -175,6 +201,16 @@ def expire_rebalance(late: Variable) -> Step:
     The coordinator removes it (KIP-62).
     """
     return Step(requires=wants_to_rejoin(late), updates=removed(late))
+
+
+@action(Member)
+def miss_rebalance(late: Variable) -> Step:
+    """A static member does not rejoin within the rebalance timeout. It stays in the group until its session ends (KIP-345).
+
+    The coordinator counts it as joined, and the assignor does not learn its partitions. It continues to consume them.
+    """
+    unknown = stale.insert(late, ..., where=lambda p: owns(late, p))
+    return Step(requires=(~membership_stable(), *wants_to_rejoin(late)), updates=(*rejoins(late), unknown))
 
 
 def assignment_is_sound() -> tuple[Formula, ...]:
@@ -237,12 +273,12 @@ def sync(learning: Variable, new: Variable) -> Step:
     """A member receives its assignment in the latest generation that it belongs to. The response may come late.
 
     The member continues with the partitions that it keeps, starts the new ones at their committed offset, and drops the
-    others.
+    others. If it has missed a rebalance, it keeps none.
     """
 
     def goes_on(so_far: Formula, p: Variable, o: Variable) -> Formula:
-        kept = owns(learning, p) & so_far
-        return assigned(new, learning, p) & (kept | (~owns(learning, p) & start(p, o)))
+        keeps = owns(learning, p) & ~stale(learning, p)
+        return assigned(new, learning, p) & ((keeps & so_far) | (~keeps & start(p, o)))
 
     gives_up = exists(Partition, lambda p: owns(learning, p) & ~assigned(new, learning, p))
     return Step(
@@ -258,6 +294,7 @@ def sync(learning: Variable, new: Variable) -> Step:
             position.assign(learning, ..., ..., to=lambda p, o: goes_on(position(learning, p, o), p, o)),
             done.assign(learning, ..., ..., to=lambda p, o: goes_on(done(learning, p, o), p, o)),
             must_rejoin.insert(learning, where=lambda: gives_up),
+            stale.remove(learning, ...),
         ),
     )
 
@@ -277,7 +314,7 @@ def replace_static_member(new: Variable, old: Variable, now: Variable) -> Step:
                 to=lambda m, p: ((m == new) & assigned(now, old, p)) | (assigned(now, m, p) & (m != old) & (m != new)),
             ),
             at.remove(new, ...),
-            owns.remove(new, ...),
+            *revokes_all(new),
             must_rejoin.remove(new),
             commit_request.remove(new, ..., ..., ...),
         ),
@@ -378,6 +415,7 @@ ACTIONS = (
         leave,
         expire_session,
         expire_rebalance,
+        miss_rebalance,
         complete_join,
         sync,
         replace_static_member,

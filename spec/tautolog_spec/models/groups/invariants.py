@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tautolog_spec.language import Invariant, auxiliary, exists, forall, safety
+from tautolog_spec.language import Formula, Invariant, Variable, auxiliary, exists, forall, safety
 from tautolog_spec.models.groups.actions import (
     Generation,
     Member,
@@ -25,8 +25,16 @@ from tautolog_spec.models.groups.actions import (
     position,
     processed,
     rebalancing,
+    stale,
     written,
 )
+
+
+def may_consume(owner: Variable, partition: Variable) -> Formula:
+    """A current member owns the partition, and no generation has begun without its join since it got the partition."""
+    current = exists(Generation, lambda g: generation(g) & at(owner, g))
+    return member(owner) & owns(owner, partition) & (~stale(owner, partition) | current)
+
 
 GUARANTEES: tuple[Invariant, ...] = (
     safety(
@@ -42,10 +50,10 @@ GUARANTEES: tuple[Invariant, ...] = (
         "one_owner",
         forall(
             *(Partition, Member, Member),
-            lambda p, m, n: (member(m) & member(n) & owns(m, p) & owns(n, p)) >> (m == n),
+            lambda p, m, n: (may_consume(m, p) & may_consume(n, p)) >> (m == n),
         ),
         meaning="Among the current members of the group, no two own the same partition at the same time, whatever "
-        "their generations.",
+        "their generations. A static member that has missed a rebalance does not count until its next assignment.",
         source="KIP-429",
     ),
     safety(
@@ -136,8 +144,8 @@ MEMBERS: tuple[Invariant, ...] = (
     ),
     auxiliary(
         "joined_listed",
-        forall(Member, Partition, lambda m, p: (joined(m) & owns(m, p)) >> listed(m, p)),
-        meaning="A member that has joined the rebalance has sent the list of all its partitions.",
+        forall(Member, Partition, lambda m, p: (joined(m) & owns(m, p) & ~stale(m, p)) >> listed(m, p)),
+        meaning="A member that has joined the rebalance has sent the list of all its partitions, unless it has missed a rebalance.",
     ),
     auxiliary(
         "owner_assigned",
@@ -151,7 +159,7 @@ MEMBERS: tuple[Invariant, ...] = (
         "assigned_is_free",
         forall(
             *(Member, Member, Partition, Generation),
-            lambda m, n, p, g: (member(m) & owns(m, p) & generation(g) & assigned(g, n, p)) >> (m == n),
+            lambda m, n, p, g: (may_consume(m, p) & generation(g) & assigned(g, n, p)) >> (m == n),
         ),
         meaning="If the current generation assigns a partition to a member, no other member owns it.",
     ),
@@ -222,7 +230,7 @@ OFFSETS: tuple[Invariant, ...] = (
         "owner_has_done_committed",
         forall(
             *(Member, Partition, Offset),
-            lambda m, p, o: (member(m) & owns(m, p) & committed(p, o)) >> done(m, p, o),
+            lambda m, p, o: (may_consume(m, p) & committed(p, o)) >> done(m, p, o),
         ),
         meaning="The committed offset is not beyond the records that the owner has done.",
     ),

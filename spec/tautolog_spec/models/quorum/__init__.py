@@ -22,9 +22,9 @@ matching follows from this. The invariants `chosen_stays`, `chosen_votes` and `c
 record that a quorum has acknowledged or still can acknowledge: a voter that has acknowledged it keeps it, a candidate
 without it cannot win, and every later leader has it.
 
-The model leaves out some things: data that a voter loses in a crash (`quorum-disks`), changes of the voter set
-(`quorum-voters`), snapshots, and observers, which fetch but do not count. A leader that resigns is a leader that takes
-no further step.
+A leader makes a record available before it has flushed it, so it can lose a record in a crash that followers have. The
+model leaves out some things: other data that a voter loses (`quorum-disks`), changes of the voter set (`quorum-voters`),
+snapshots, and observers, which fetch but do not count. A leader that resigns without a loss takes no further step.
 """
 
 from __future__ import annotations
@@ -75,10 +75,10 @@ MODEL = Model(
         ),
     ),
     configurations=(
-        Configuration({"Replica": 2, "Epoch": 3, "Offset": 1}, distinct=1_380, depth=20),
-        Configuration({"Replica": 2, "Epoch": 3, "Offset": 2}, distinct=15_108, depth=27),
-        Configuration({"Replica": 2, "Epoch": 4, "Offset": 1}, distinct=18_476, depth=27),
-        Configuration({"Replica": 3, "Epoch": 3, "Offset": 1}, distinct=1_219_512, depth=27, nightly=True),
+        Configuration({"Replica": 2, "Epoch": 3, "Offset": 1}, distinct=3_140, depth=22),
+        Configuration({"Replica": 2, "Epoch": 3, "Offset": 2}, distinct=50_356, depth=29),
+        Configuration({"Replica": 2, "Epoch": 4, "Offset": 1}, distinct=46_812, depth=29),
+        Configuration({"Replica": 3, "Epoch": 3, "Offset": 1}, distinct=3_497_784, depth=31, nightly=True),
     ),
     frame=majorities,
     bounds=(Bound("Replica", Replica, most=12),),  # every quorum is an element
@@ -87,6 +87,8 @@ MODEL = Model(
         "truncate updates has": "without this update a voter would take its log to be longer than it is; it would "
         "fetch nothing and win no election, which is safe. Two voters never have different logs, so only the nightly "
         "instance with three voters has other states",
+        "restart_leader requires leads(epoch, leader)": "a follower may also lose records that it has not "
+        "acknowledged; it is as if it had never fetched them",
         "advance_high_watermark requires leads(epoch, leader)": "a replica that knows what a quorum has acknowledged knows as much "
         "as the leader",
         "advance_high_watermark requires at(leader, epoch)": "messages stay true: a leader that has left its epoch could have "

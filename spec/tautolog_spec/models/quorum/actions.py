@@ -52,6 +52,7 @@ empty_vote_request = relation(
 )
 leads = relation("leads", Epoch, Replica, meaning="the voter was elected in the epoch")
 elected = relation("elected", Epoch, meaning="the election of the epoch is finished")
+resigned = relation("resigned", Epoch, meaning="the epoch's leader has restarted and appends no more records")
 epoch_log = relation(
     "epoch_log",
     Epoch,
@@ -75,7 +76,7 @@ committed = relation(
 
 RELATIONS = (
     *(member, log, has, at, left, lost_contact, was_candidate, voted, vote_request, empty_vote_request, leads, elected),
-    *(epoch_log, epoch_has, acknowledged, committed),
+    *(resigned, epoch_log, epoch_has, acknowledged, committed),
 )
 
 
@@ -258,7 +259,7 @@ def become_leader_with_old_votes(candidate: Variable, epoch: Variable, earlier: 
 def append(leader: Variable, epoch: Variable, offset: Variable) -> Step:
     """The leader appends a record."""
     return Step(
-        requires=(leads(epoch, leader), at(leader, epoch), log_end(leader, offset)),
+        requires=(leads(epoch, leader), at(leader, epoch), ~resigned(epoch), log_end(leader, offset)),
         updates=(
             *appended(leader, offset, epoch),
             epoch_log.insert(epoch, offset, epoch),
@@ -317,6 +318,19 @@ def truncate(follower: Variable, epoch: Variable, offset: Variable, of: Variable
     )
 
 
+@action(Replica, Epoch, Offset)
+def restart_leader(leader: Variable, epoch: Variable, offset: Variable) -> Step:
+    """The leader crashes and loses its last records, which it has not flushed and therefore not acknowledged.
+
+    Followers may have fetched them. After the restart it has resigned.
+    """
+    unflushed = forall(Offset, lambda o: (offset <= o) >> ~acknowledged(epoch, leader, o))
+    return Step(
+        requires=(leads(epoch, leader), at(leader, epoch), log(leader, offset, epoch), unflushed),
+        updates=(*truncated(leader, lambda o: offset <= o), resigned.insert(epoch)),
+    )
+
+
 @action(Replica, Epoch, Offset, Epoch)
 def acknowledge(follower: Variable, epoch: Variable, offset: Variable, of: Variable) -> Step:
     """A fetch request tells the leader up to which offset the follower's log matches its own."""
@@ -353,5 +367,5 @@ ACTIONS = (
         become_leader,
     ),
     become_leader_with_old_votes,
-    *(append, fetch_first_record, fetch, truncate, acknowledge, advance_high_watermark),
+    *(append, fetch_first_record, fetch, truncate, restart_leader, acknowledge, advance_high_watermark),
 )

@@ -21,6 +21,7 @@ from tautolog_spec.models.quorum.actions import (
     log,
     lost_contact,
     member,
+    resigned,
     vote_request,
     voted,
     was_candidate,
@@ -294,10 +295,21 @@ LOGS: tuple[Invariant, ...] = (
         forall(
             *(Epoch, Replica, Offset, Epoch),
             lambda d, r, o, e: (
-                (leads(d, r) & at(r, d)) >> (log(r, o, e).iff(epoch_log(d, o, e)) & has(r, o).iff(epoch_has(d, o)))
+                (leads(d, r) & at(r, d)) >> ((log(r, o, e) >> epoch_log(d, o, e)) & (has(r, o) >> epoch_has(d, o)))
             ),
         ),
-        meaning="While it is in its epoch, a leader has exactly the records that it has made available.",
+        meaning="While it is in its epoch, a leader has made all its records available.",
+    ),
+    auxiliary(
+        "leader_keeps_its_log",
+        forall(
+            *(Epoch, Replica, Offset, Epoch),
+            lambda d, r, o, e: (
+                (leads(d, r) & at(r, d) & ~resigned(d))
+                >> ((epoch_log(d, o, e) >> log(r, o, e)) & (epoch_has(d, o) >> has(r, o)))
+            ),
+        ),
+        meaning="Until it resigns or leaves its epoch, a leader has all records that it has made available.",
     ),
     auxiliary(
         "epoch_log_ascends",

@@ -85,8 +85,8 @@ class Rebalances:
     def complete_join(self, group: ClassicGroup) -> None:
         """End the wait for members: remove dynamic members that did not join, and start a new generation with the others.
 
-        In the model, each removal is an `expire_rebalance`. Static members stay in the group until their session ends.
-        If only such members are left, the group continues to wait.
+        In the model, each removal is an `expire_rebalance`. Static members stay in the group until their session ends
+        (`miss_rebalance`). If only such members are left, the group continues to wait.
         """
         _cancel_join(group)
         for member in [member for member in group.members.values() if member.join is None]:

@@ -1,29 +1,10 @@
-"""Replication of one partition as published with KIP-320: a controller, replicas, leader epochs, a synchronous ISR.
-
-This is the state machine of the published TLA+ specification, with the same states. The number of states can therefore
-be compared with the number that TLC reports. The model is not proved but explored: it has 39,619 distinct states for
-three replicas, logs of two records, two records in all and leader epochs 0 and 1.
-
-A controller keeps the leader and the in-sync replicas (ISR) in a quorum. It sends both to all replicas with a new
-leader epoch. Requests are never lost, but they may arrive late or never. A leader appends records. A follower fetches
-from the replica that it believes to be the leader. A record is committed when every member of the leader's ISR has it.
-A replica that becomes a follower truncates its log to the point where it matches the leader's log.
-
-Bugs of three generations can be switched on. Before KIP-101 a follower truncated its log to its own high watermark,
-which lags behind. Since KIP-101 it asks the leader for the end offset of its last epoch. If the leader never had that
-epoch, one request was not enough (KIP-279). And a replica that was no longer the leader could still answer (KIP-320).
-"""
+"""The relations and actions of the model of KIP-320."""
 
 from __future__ import annotations
 
 from tautolog_spec.fixes import Fix
 from tautolog_spec.language import (
-    TRUE,
-    Bound,
-    Configuration,
     Formula,
-    Model,
-    Reachable,
     Sort,
     Step,
     Update,
@@ -32,11 +13,10 @@ from tautolog_spec.language import (
     either,
     exists,
     forall,
+    history,
     relation,
-    safety,
     when,
 )
-from tautolog_spec.models.reasons import TWICE
 
 Replica = Sort("Replica")
 Offset = Sort("Offset", ordered=True)
@@ -61,6 +41,19 @@ request_leader = relation("request_leader", Epoch, Replica, meaning="the leader 
 request_isr = relation("request_isr", Epoch, Replica, meaning="the ISR in the announcement of the epoch")
 quorum_leader = relation("quorum_leader", Replica, meaning="the leader in the quorum, if there is one")
 quorum_isr = relation("quorum_isr", Replica, meaning="the ISR in the quorum")
+chosen = history(
+    "chosen",
+    Epoch,
+    Offset,
+    Record,
+    Epoch,
+    meaning="the leader of this epoch or of an earlier one has committed the record",
+)
+
+RELATIONS = (
+    *(log, committed, at, follows, local_isr, written),
+    *(requested, request_leader, request_isr, quorum_leader, quorum_isr, chosen),
+)
 
 
 def has(replica: Variable, offset: Variable) -> Formula:
@@ -75,6 +68,11 @@ def agree(one: Variable, other: Variable, offset: Variable) -> Formula:
         Epoch,
         lambda record, epoch: log(one, offset, record, epoch) & log(other, offset, record, epoch),
     )
+
+
+def epoch_at(replica: Variable, offset: Variable, epoch: Variable) -> Formula:
+    """The record at the offset has that epoch."""
+    return exists(Record, lambda record: log(replica, offset, record, epoch))
 
 
 def log_end(replica: Variable, offset: Variable) -> Formula:
@@ -228,7 +226,10 @@ def advance_high_watermark(leader: Variable, epoch: Variable, offset: Variable) 
             has(leader, offset),
             forall(Replica, lambda r: local_isr(leader, r) >> caught_up(r)),
         ),
-        updates=(committed.insert(leader, offset),),
+        updates=(
+            committed.insert(leader, offset),
+            chosen.insert(..., offset, ..., ..., where=lambda d, x, e: (epoch <= d) & log(leader, offset, x, e)),
+        ),
     )
 
 
@@ -267,9 +268,9 @@ def expand_isr(leader: Variable, follower: Variable, epoch: Variable) -> Step:
 
     The high watermark has reached the leader's epoch.
     """
-    own_epoch = forall(
-        Offset,
-        lambda o: (high_watermark(leader, o) & has(leader, o)) >> exists(Record, lambda x: log(leader, o, x, epoch)),
+    # with `exists`, because the prover knows only that offsets are ordered, not that there is a first uncommitted one
+    own_epoch = forall(Offset, lambda o: committed(leader, o)) | exists(
+        Offset, lambda o: high_watermark(leader, o) & (has(leader, o) >> epoch_at(leader, o, epoch))
     )
     return Step(
         requires=(
@@ -300,11 +301,6 @@ def learns_of_leader(follower: Variable, leader: Variable, epoch: Variable) -> F
 def last_of(replica: Variable, offset: Variable) -> Formula:
     """The offset is that of the replica's last record."""
     return has(replica, offset) & forall(Offset, lambda later: (offset < later) >> ~has(replica, later))
-
-
-def epoch_at(replica: Variable, offset: Variable, epoch: Variable) -> Formula:
-    """The record at the offset has that epoch."""
-    return exists(Record, lambda record: log(replica, offset, record, epoch))
 
 
 def below_epoch_end(follower: Variable, leader: Variable, offset: Variable) -> Formula:
@@ -363,79 +359,7 @@ def become_follower(follower: Variable, leader: Variable, epoch: Variable) -> St
     )
 
 
-STRONG_ISR = safety(
-    "strong_isr",
-    forall(
-        Replica,
-        Offset,
-        Replica,
-        lambda one, offset, member: (committed(one, offset) & quorum_isr(member)) >> agree(one, member, offset),
-    ),
-    meaning="Every member of the ISR has every committed record, at the same offset.",
-    source="KIP-320",
-)
-
-BEHIND = (
-    "shrink_isr requires ¬(follows(follower, leader) ∧ at(follower, epoch)) ∨ (∃ o: Offset. (∃ record: Record, epoch: Epoch. "
-    "log(leader, o, record, epoch)) ∧ ¬(∃ record: Record, epoch: Epoch. log(follower, o, record, epoch)))"
-)
-REDUNDANT = {
-    "fence_leader updates request_isr": "no replica works in an epoch without a leader, and the next epoch has the "
-    "same ISR",
-    "advance_high_watermark requires ¬committed(leader, offset)": TWICE,
-    "shrink_isr requires local_isr(leader, follower)": TWICE,
-    BEHIND: "a leader may remove a follower that has caught up, as if it had done so before the follower caught up",
-    "expand_isr requires ¬local_isr(leader, follower)": TWICE,
-}
-
-MODEL = Model(
-    name="kip-320",
-    title="The published model of KIP-320",
-    description=__doc__ or "",
-    relations=(
-        log,
-        committed,
-        at,
-        follows,
-        local_isr,
-        written,
-        requested,
-        request_leader,
-        request_isr,
-        quorum_leader,
-        quorum_isr,
-    ),
-    initial=(quorum_isr.insert(..., where=lambda _: TRUE),),
-    actions=(
-        fence_leader,
-        fence_follower,
-        elect_leader,
-        become_leader,
-        append,
-        fetch,
-        advance_high_watermark,
-        shrink_isr,
-        expand_isr,
-        become_follower,
-    ),
-    invariants=(STRONG_ISR,),
-    reachable=(
-        Reachable("commits", exists(Replica, Offset, committed), "A record is committed."),
-        Reachable(
-            "two_leaders",
-            exists(Replica, Replica, lambda a, b: (a != b) & follows(a, a) & follows(b, b)),
-            "Two replicas believe to be the leader.",
-        ),
-    ),
-    bounds=(
-        Bound("LogSize", Offset),
-        Bound("MaxRecords", Record),
-        Bound("MaxLeaderEpoch", Epoch, extra=1, least=0),
-    ),
-    configurations=(
-        Configuration({"Replica": 3, "LogSize": 2, "MaxRecords": 2, "MaxLeaderEpoch": 1}, distinct=39_619, depth=22),
-        Configuration({"Replica": 2, "LogSize": 2, "MaxRecords": 2, "MaxLeaderEpoch": 3}, distinct=28_939, depth=22),
-        Configuration({"Replica": 3, "LogSize": 1, "MaxRecords": 1, "MaxLeaderEpoch": 2}, distinct=97_531, depth=22),
-    ),
-    redundant=REDUNDANT,
+ACTIONS = (
+    *(fence_leader, fence_follower, elect_leader, become_leader, append, fetch),
+    *(advance_high_watermark, shrink_isr, expand_isr, become_follower),
 )
