@@ -189,15 +189,16 @@ class Cleaner:
         """Add the keys of a batch while there is room, and return the offset after them. A damaged batch adds none."""
         buffer, batch = yield from _opened(chunk, batch)
         keys: dict[bytes, int] = {}
-        mapped_to = batch.next_offset
+        mapped_to, room = batch.next_offset, MAX_KEYS - len(self._map)
         for span in spans(buffer, batch):
             offset = batch.base_offset + span.offset_delta
             if span.key_end >= 0 and offset >= dirty_from:
                 key = bytes(buffer[span.key_start : span.key_end])
                 if key not in self._map and key not in keys:
-                    if len(self._map) + len(keys) >= MAX_KEYS or self._key_bytes >= MAX_KEY_BYTES:
+                    if room <= 0 or self._key_bytes >= MAX_KEY_BYTES:
                         mapped_to = offset
                         break
+                    room -= 1
                     self._key_bytes += len(key)
                 keys[key] = offset
             yield SPAN

@@ -367,6 +367,15 @@ class TestRounds:
         assert rounds > 3
         assert kept(tried) == [(20 + n, b"%d" % n) for n in range(10)] + [(30, b"filler"), (31, b"active")]
 
+    def test_key_counts_once_for_the_limit_of_a_round(self, monkeypatch):
+        monkeypatch.setattr(compaction, "MAX_KEYS", 4)
+        tried = compacting()
+        tried.append(keyed(b"a"), keyed(b"b"))
+        tried.append(keyed(b"a"), keyed(b"b"), keyed(b"c"))
+        roll(tried)
+        clean(tried)
+        assert tried.cleaned_to() >= 5
+
     def test_log_accepts_appends_during_a_round(self):
         tried = compacting()
         for number in range(40):
