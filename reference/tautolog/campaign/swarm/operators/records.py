@@ -16,7 +16,7 @@ from tautolog.core.messages._base import ZERO_UUID, Buffer
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.records.batch import batches, parse, stamp
+from tautolog.core.records.batch import batches, check, parse, stamp
 from tautolog.core.records.codecs import Codec, packed
 from tautolog.core.records.record import Record, build, records
 from tautolog.sim.clients.scripts import Script
@@ -158,12 +158,20 @@ class Records(Contents):
             data = None if error_of(answer) else answer.responses[0].partitions[0].records
             if not data:
                 return UNREAD
+            if not all(check(data, batch.position, batch) for batch in batches(data)):
+                # As in Kafka, the broker sends what the disk returns, and the consumer notices the damage.
+                if not self._is_damaged(broker):
+                    self.complain(f"a batch of {subject.name} has a wrong checksum")
+                return UNREAD
             found += (record for record in records(data) if record.offset >= offset)
             ends |= {batch.leader_epoch: batch.last_offset + 1 for batch in batches(data)}
         log = Log(start.offset, tuple(found))
         if log in subject.states and log.records:
             yield from self.stream.pick([self._search] * 3 + [self._end_of_epoch])(broker, subject, log, ends)
         return log
+
+    def _is_damaged(self, broker: int) -> bool:
+        return self.scene.brokers[broker - 1].disk.damaged
 
     def _search(self, broker: int, subject: Subject, log: Log, _: dict[int, int]) -> Script[None]:
         near = self.stream.pick(log.records).timestamp + self.stream.between(-1, 1)
@@ -172,7 +180,7 @@ class Records(Contents):
         least = max(record.timestamp for record in log.records) if timestamp == NEWEST else timestamp
         later = [(one.offset, one.timestamp) for one in log.records if one.timestamp >= least >= 0]
         answer = yield from self._find(broker, subject, timestamp)
-        if answer is not None:
+        if answer is not None and not self._is_damaged(broker):  # as in Kafka, a search checks no checksum
             self.expect(f"the record for {timestamp}", (answer.offset, answer.timestamp), (later or [(-1, -1)])[0])
 
     def _end_of_epoch(self, broker: int, subject: Subject, _: Log, ends: dict[int, int]) -> Script[None]:
