@@ -2,6 +2,7 @@
 
 import pytest
 
+from tautolog.campaign.checks import loading, steps
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.campaign.swarm.features import Feature, draw_mix
@@ -25,15 +26,16 @@ from tautolog.sim.guarantees import Guarantee
 KINDS = {kind.name: kind for kind, *_ in crew.KINDS}
 
 
-def run(monkeypatch, names, seed=1, *features, steps=30):
-    monkeypatch.setattr(crew, "KINDS", [(KINDS[name], Feature.ADMIN, 1_000_000, steps) for name in names])
+def run(monkeypatch, names, seed=1, *features, rounds=30):
+    monkeypatch.setattr(crew, "KINDS", [(KINDS[name], Feature.ADMIN, 1_000_000, rounds) for name in names])
     mix = draw_mix(Seeded(seed), features=[Feature.ADMIN, *features], brokers=1, seconds=2)
     clients = [f"operator-{name}" for name in names]
     return Run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix, plan=[], clients=clients).execute()
 
 
+@pytest.mark.slow
 def test_all_operators_accept_a_correct_broker_and_repeat_their_run(monkeypatch):
-    first, second = (run(monkeypatch, KINDS, 1, Feature.LOGINS, Feature.QUOTAS, steps=8) for _ in range(2))
+    first, second = (run(monkeypatch, KINDS, 1, Feature.LOGINS, Feature.QUOTAS, rounds=8) for _ in range(2))
     assert not first.outcome, first.verdict.reason
     assert b"denied principal=User:guest" in first.history
     assert first.digest == second.digest
@@ -102,6 +104,9 @@ BUGS = [
 
 @pytest.mark.parametrize(("name", "owner", "attribute", "bug", "guarantee"), BUGS, ids=[bug[0] for bug in BUGS])
 def test_an_operator_finds_a_bug(monkeypatch, name, owner, attribute, bug, guarantee):
+    # The checks inside the brokers would end the run before the operator sees the bug.
+    monkeypatch.setattr(steps, "checks", lambda _mix: [])
+    monkeypatch.setattr(loading, "checks", list)
     monkeypatch.setattr(owner, attribute, bug(getattr(owner, attribute)))
     features = [Feature.LOGINS] * (guarantee is PERMISSIONS)
     assert any(guarantee.encode() in run(monkeypatch, [name], seed, *features).history for seed in range(1, 12))
@@ -120,6 +125,6 @@ def test_the_audit_finds_a_quota_that_a_restart_has_lost(monkeypatch):
 
     def history(seed):
         starts.clear()
-        return run(monkeypatch, ["quotas"], seed, steps=6).history
+        return run(monkeypatch, ["quotas"], seed, rounds=6).history
 
     assert any(b"quotas-0 is {}, but must be {'" in history(seed) for seed in range(1, 12))

@@ -36,9 +36,11 @@ def first_seed(wanted):
 
 @pytest.mark.parametrize("seed", range(3))
 def test_seed_holds(seed):
+    """Not marked `slow`, so that `make test` runs the whole profile."""
     assert not swarm(seed).outcome, swarm(seed).verdict.reason
 
 
+@pytest.mark.slow
 def test_saved_plan_gives_the_run_of_its_seed_also_when_it_is_watched():
     result, watch = swarm(0), Watch()
     again = run_plan(from_json(json.loads(result.plan.text())), watch)
@@ -47,6 +49,7 @@ def test_saved_plan_gives_the_run_of_its_seed_also_when_it_is_watched():
     assert f"Features: {', '.join(result.plan.workload['features'])}." in render_page(watch, again, "seed 0")
 
 
+@pytest.mark.slow
 def test_command_of_a_result_repeats_it_in_a_process_with_another_hash_seed(tmp_path):
     result = swarm(first_seed(lambda mix: mix.fsync is not Fsync.ALWAYS and mix.brokers == 3))
     assert result.fsync != "always"

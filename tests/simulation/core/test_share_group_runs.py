@@ -7,6 +7,7 @@ import pytest
 
 from support.traces import failures, validated
 from tautolog.campaign import sharing
+from tautolog.campaign.ending import Ending
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.core.protections import Protection
@@ -37,9 +38,12 @@ def test_trace_is_rejected_without_a_protection():
 
 
 def test_missing_dead_letter_is_found(monkeypatch):
-    configs = {"share.auto.offset.reset": "earliest", "errors.deadletterqueue.topic.name": sharing.DEAD_LETTERS}
-    monkeypatch.setattr(sharing, "group_configs", lambda _: configs)
-    monkeypatch.setattr("tautolog.campaign.run.FINISH_MS", 5000)
+    def with_dead_letters(_stream, shared):
+        shared.dead_letters = True
+        return {"share.auto.offset.reset": "earliest", "errors.deadletterqueue.topic.name": sharing.DEAD_LETTERS}
+
+    monkeypatch.setattr(sharing, "group_configs", with_dead_letters)
+    monkeypatch.setattr(Ending, "finish_ms", 5000)
     monkeypatch.setattr(DeadLetters, "_letters", lambda *arguments: ([], arguments[-1][-1].last_offset))
     assert any("has no dead letter" in run_seed(seed, SHORT).verdict.reason for seed in range(10))
 
