@@ -89,6 +89,11 @@ class Follower:
                 timing.fetch_timeout_ms if delay_ms is None else delay_ms, self._member.start_election
             )
 
+    def _expect_as_new_voter(self) -> None:
+        """The log has changed, and may have made this observer a voter. The leader may be lost before its next answer."""
+        if not self._left and (self._timer is None or self._timer.action is None):
+            self._expect()
+
     def _seek(self) -> None:
         """Ask one voter after the other for the leader."""
         others = self._member.others()
@@ -213,6 +218,7 @@ class Follower:
             self._runtime.report("error", f"fetched metadata cannot be appended: {error}")
             self._runtime.after(self._member.timing.request_timeout_ms, self._retry)
             return
+        self._expect_as_new_voter()
         if again:
             self._fetch(node_id)
 
@@ -333,6 +339,7 @@ class Follower:
     def _installed(self, content: Snapshot) -> None:
         self._runtime.reached.add(Situation.FETCHED_SNAPSHOT)
         self._member.restored(content)
+        self._expect_as_new_voter()
         self._retry()
 
 

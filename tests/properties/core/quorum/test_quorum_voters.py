@@ -177,3 +177,25 @@ def test_leader_that_removes_itself_resigns():
     body = RemoveRaftVoterRequest("cluster", leader.node_id, directory_id)
     assert world.ask(leader.node_id, 81, 0, body).error_code == 0
     assert world.run(5000, lambda: world.controller() not in {None, leader})
+
+
+def test_new_voter_gives_up_a_leader_that_is_lost_before_its_next_answer():
+    """An observer has no election timer. Without one, it would follow the lost epoch for ever and refuse each pre-vote."""
+    world = QuorumWorld(0, members=2)
+    for member in world.members.values():
+        member.start()
+    assert world.run(20_000, lambda: world.leader() is not None)
+    world.run(3000)
+    leader = world.leader()
+    other = next(member for member in world.members.values() if member is not leader)
+    voters = leader.quorum.voters
+    leader.step(lambda _: leader.quorum.role.change_voters(voters.minus(other.node_id)))
+    world.run(3000)
+    assert not other.quorum.is_voter
+
+    leader.step(lambda _: leader.quorum.role.change_voters(voters))
+    assert world.run(1000, lambda: other.quorum.is_voter)
+    world.cut |= {(leader.node_id, other.node_id), (other.node_id, leader.node_id)}
+    world.run(10_000)
+    world.cut.clear()
+    assert world.run(30_000, lambda: world.leader() is not None)
