@@ -21,6 +21,7 @@ from tautolog.campaign import sharing
 from tautolog.campaign.applications import SharedState
 from tautolog.campaign.checks import Check, Running, loading, steps
 from tautolog.campaign.checks.basic import BasicChecks
+from tautolog.campaign.checks.connections import Connections
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.faults import Nemesis
 from tautolog.campaign.old_names import OldResult
@@ -174,6 +175,7 @@ class Run:
             self._checks = [*steps.checks(mix), *loading.checks()]
             self._limits = settings.limits(choices, mix)
             self.participants = Swarm(self.world, self.shared, mix, make_broker)
+            self._checks.append(Connections(self.participants.brokers))
             prepare_world(self.world, [broker.name for broker in self.participants.brokers])
         self.participants.wanted = clients
         self.brokers = [broker.name for broker in self.participants.brokers]

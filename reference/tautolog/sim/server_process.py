@@ -50,6 +50,8 @@ class ServerProcess(Process):
         self.fsync = fsync
         self.node: Any = None
         """The node of the current run; None while the process is down."""
+        self.server: Server | None = None
+        """The server around this node."""
         self.kept_data = False
         """Whether the disk has all writes of the last run: it stopped cleanly, or the machine has not lost power since."""
         self.adapt: Callable[[Any, Endpoint, Say], Endpoint] = lambda _node, endpoint, _say: endpoint
@@ -109,6 +111,7 @@ class ServerProcess(Process):
         self.node = self._make(self.disk, self)
         endpoints = [self.adapt(self.node, endpoint(name, port), self.report) for name, port in self.listeners.items()]
         server = Server(self.node, self.disk, endpoints, fsync=self.fsync, now=self.instant, say=self.report)
+        self.server = server
         server.driver.stops_on_bugs = True
         loop.add_signal_handler(signal.SIGTERM, server.stop)
         error = await server.run(self._joined)
@@ -147,7 +150,7 @@ class ServerProcess(Process):
         joined(ROOT, self.disk.system)
 
     def _end(self) -> list[Any]:
-        self.node = None
+        self.node = self.server = None
         return super()._end()
 
     def _ended(self, main: asyncio.Task[BaseException | None]) -> None:

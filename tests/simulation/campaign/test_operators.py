@@ -9,8 +9,9 @@ from tautolog.campaign.swarm.features import Feature, draw_mix
 from tautolog.campaign.swarm.operators import crew
 from tautolog.core.api import describe_client_quotas, describe_log_dirs, produce, update_features
 from tautolog.core.broker import Broker
-from tautolog.core.controller import config_changes
+from tautolog.core.controller import config_changes, creation
 from tautolog.core.controller.controller import Controller
+from tautolog.core.controller.partitions import Partitions
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.exclusive_steps import ExclusiveSteps
 from tautolog.core.groups.offsets import Offsets
@@ -96,6 +97,7 @@ BUGS = [
     ("own-transactions", Offsets, "end_transaction", always_commits, Guarantee.ATOMIC_TRANSACTIONS),
     ("inspection", describe_log_dirs, "DescribeLogDirsResult", forgets_a_topic, DESCRIPTIONS),
     ("mistakes", config_changes, "_resource_problem", returns(None), CHANGES),
+    ("stragglers", Partitions, "_refusal", returns(ErrorCode.NONE), Guarantee.FENCED_BROKER),
     ("acls", Authorizer, "operations", returns(EVERYTHING), PERMISSIONS),
     ("users", scram.Mechanism, "server", takes_any_proof, PERMISSIONS),
     ("quotas", Quotas, "count", returns(0), DESCRIPTIONS),
@@ -110,6 +112,16 @@ def test_an_operator_finds_a_bug(monkeypatch, name, owner, attribute, bug, guara
     monkeypatch.setattr(owner, attribute, bug(getattr(owner, attribute)))
     features = [Feature.LOGINS] * (guarantee is PERMISSIONS)
     assert any(guarantee.encode() in run(monkeypatch, [name], seed, *features).history for seed in range(1, 12))
+
+
+def test_rivals_find_a_controller_that_decides_from_committed_metadata(monkeypatch):
+    def from_committed(controller, topic):
+        image, chance = controller._metadata.image, controller.runtime.chance
+        return creation.topic_records(image, controller.config, topic, chance.uuid(), chance)
+
+    monkeypatch.setattr(Controller, "_topic_records", from_committed)
+    histories = (run(monkeypatch, ["rival-1", "rival-2"], seed).history for seed in range(1, 12))
+    assert any(b"creates topic contested twice" in history for history in histories)
 
 
 def test_the_audit_finds_a_quota_that_a_restart_has_lost(monkeypatch):

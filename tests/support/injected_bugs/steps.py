@@ -4,7 +4,7 @@ The `profile` of each edit has the number of brokers and the features of the run
 """
 
 from tautolog.core.api import _acks, delete_records, list_offsets, write_txn_markers
-from tautolog.core.controller import elections
+from tautolog.core.controller import config_changes, creation, elections
 from tautolog.core.controller.brokers import Brokers
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
@@ -17,11 +17,14 @@ from tautolog.core.groups.offsets import Offsets
 from tautolog.core.groups.open_offsets import OpenOffsets
 from tautolog.core.groups.sessions import Sessions
 from tautolog.core.journal import Journal
+from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.log import cleaning, lookup, retention, rolling
 from tautolog.core.log.compaction import Cleaner
 from tautolog.core.log.log import Log
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.recovery import Recovery
+from tautolog.core.metadata.acls import Acls
+from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition import reads
 from tautolog.core.partition.fetcher import Fetcher
 from tautolog.core.partition.fetches import Fetches
@@ -32,6 +35,7 @@ from tautolog.core.partition.maintenance import Maintenance
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.waiting import WaitingFetches
 from tautolog.core.producer_ids import ProducerIds
+from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.quorum import Quorum
@@ -39,6 +43,8 @@ from tautolog.core.records import batch
 from tautolog.core.share.fetches import ShareFetches
 from tautolog.core.transactions.coordinator import TransactionCoordinator
 from tautolog.core.transactions.markers import Markers
+from tautolog.net import calls
+from tautolog.net.connection import Connection
 from tautolog.net.durability import Durability
 
 from .loading import Edit
@@ -134,10 +140,42 @@ QUICK = {
     "offsets_expire_early": Edit(
         Offsets._overdue, "* 60_000", "* 60", "1 classic-group group-expiry", "before it expires"
     ),
+    "call_has_no_timeout": Edit(
+        calls._Channel.send, "self._expect(pending, call.timeout_ms / 1000)", "pass", "2", "does not have its timeout"
+    ),
+    "broker_serves_while_it_is_fenced": Edit(Lifecycle.changed, " and broker.active", "", "1", "before it is unfenced"),
+    "change_of_a_broker_is_not_published": Edit(
+        Changes.note, " | BrokerRegistrationChangeRecord()", "", "1", "do not learn the change of broker"
+    ),
+    "decision_outlasts_its_acl": Edit(Acls._changed, "self._cache.clear()", "pass", "1", "passes with a denial"),
 }
 """At least one bug for each module of the checks."""
 
 MORE = {
+    "answer_gets_no_turn": Edit(Connection.answered, "self.continue_soon()", "pass", "1", "does not send an answer"),
+    "observer_gets_no_election_timer": Edit(
+        Follower._expect_as_new_voter, "self._expect()", "pass", "3", "no timer starts its next election"
+    ),
+    "snapshot_deletes_topics_by_name": Edit(
+        Metadata.restoring,
+        "topic.topic_id not in image.by_id",
+        "topic.name not in image.topics",
+        "1 admin",
+        "is deleted",
+    ),
+    "fenced_broker_gets_a_new_partition": Edit(
+        creation._partition_records, " if image.brokers[node].active", "", "3 admin", "are alive"
+    ),
+    "eligible_replicas_outlast_their_minimum": Edit(
+        config_changes.no_longer_eligible, "if partition.elr and", "if False and", "3 admin", "stay eligible"
+    ),
+    "reassignment_ends_at_once": Edit(
+        Partitions._reassign,
+        "if _moved(target, adding, removing, partition.isr)",
+        "if True",
+        "4 reassignment",
+        "before the new ones are in sync",
+    ),
     "fetch_offset_leaves_before_its_sync": Edit(
         Fetcher._fetch,
         "timeout_ms=timeout_ms)",

@@ -4,7 +4,11 @@
 * A replica joins the ISR only by a proposal of the current leader, with the current epochs of the partition and of its broker.
 * A broker that is fenced or has restarted leaves each ISR. After an unclean shutdown, it is not eligible either.
 * Leader epochs, partition epochs, broker epochs and producer ids grow, and a topic id is used once.
-* A broker is fenced for its silence only after `broker.session.timeout.ms`.
+* A broker is fenced for its silence only after `broker.session.timeout.ms`. It may stop only when others lead its partitions.
+* A repeated registration changes nothing, and a second process with the id of a live broker is refused.
+* A new partition has different replicas on as many racks as possible, and those on live brokers are in sync.
+* A reassignment gets its replicas, and ends exactly when the new ones are in sync.
+* A change of `min.insync.replicas` ends the eligibility of replicas that are not in sync.
 """
 
 from __future__ import annotations
@@ -17,6 +21,7 @@ from typing import Any
 from tautolog.campaign.checks.observer import Node, Observer, Rule, around
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.partitions import UNCLEAN
+from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.alter_partition import AlterPartitionRequest
 from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest
 from tautolog.core.messages.broker_registration import BrokerRegistrationRequest
@@ -24,8 +29,10 @@ from tautolog.core.metadata.image import Image, Partition, Topic
 from tautolog.core.metadata.records import (
     NO_LEADER,
     BrokerRegistrationChangeRecord,
+    ConfigRecord,
     MetadataRecord,
     PartitionChangeRecord,
+    PartitionRecord,
     ProducerIdsRecord,
     RegisterBrokerRecord,
     TopicRecord,
@@ -44,6 +51,8 @@ class Decisions(Rule):
         self._processes: dict[tuple[int, int], Node] = {}
         """The process that has each broker epoch."""
         self._heard_ms: dict[tuple[Node, int], int] = {}
+        self._alive: set[tuple[int, int]] = set()
+        """The epoch of the quorum and the broker epoch of each accepted heartbeat."""
         self._proposal: AlterPartitionRequest | None = None
         self._lost: int | None = None
         """The broker whose records the current request declares as lost."""
@@ -62,6 +71,9 @@ class Decisions(Rule):
         around(broker.controller, "write", partial(self._write, node))
         around(broker.partitions, "alter", self._alter)
         around(broker.partitions, "elect", self._elect)
+        around(broker.partitions, "reassign", partial(_reassign, node))
+        around(broker.controller, "allocate_producer_ids", partial(_allocate, node))
+        around(broker.controller, "_topic_records", partial(_place, node))
         around(broker.brokers, "register", partial(self._register, node))
         around(broker.brokers, "unregister", self._unregister)
         around(broker.brokers, "heartbeat", partial(self._heartbeat, node))
@@ -90,8 +102,18 @@ class Decisions(Rule):
     def _register(self, node: Node, register: Callable[..., Any], body: BrokerRegistrationRequest) -> Any:
         known = node.broker.controller.image.brokers.get(body.broker_id)
         self._lost = None if known is None or known.epoch == body.previous_broker_epoch else body.broker_id
+        alive = known is not None and not known.fenced and (node.broker.quorum.epoch, known.epoch) in self._alive
         answer = register(body)
         self._lost = None
+        if known is None or isinstance(answer, ErrorCode):
+            return answer
+        if known.incarnation_id == body.incarnation_id:
+            if answer != known.epoch:
+                node.fail(
+                    f"broker {body.broker_id} repeats its registration, and gets a new epoch", Guarantee.UNIQUE_IDS
+                )
+        elif alive and known.log_dirs != body.log_dirs:
+            node.fail(f"a process with another disk replaces the live broker {body.broker_id}", Guarantee.UNIQUE_IDS)
         return answer
 
     def _unregister(self, unregister: Callable[[int], Any], node_id: int) -> Any:
@@ -110,7 +132,10 @@ class Decisions(Rule):
             node.fail(text, Guarantee.FENCED_BROKER)
         if known.fenced and not answer.is_fenced and (body.want_fence or body.current_metadata_offset < known.epoch):
             node.fail(f"broker {body.broker_id} is unfenced before it is ready", Guarantee.FENCED_BROKER)
+        if answer.should_shut_down and not known.fenced:
+            _may_stop(node, body.broker_id)
         self._heard_ms[node, body.broker_id] = node.now_ms
+        self._alive.add((node.broker.quorum.epoch, known.epoch))
         return answer
 
     def _fence(self, node: Node, fence: Callable[..., None], node_id: int, *rest: Any) -> None:
@@ -143,6 +168,10 @@ class Decisions(Rule):
         for record in records:
             if isinstance(record, TopicRecord):
                 self._topic_ids.add(record.topic_id)
+            elif isinstance(record, PartitionRecord):
+                _check_new_partition(node, image, record)
+            elif isinstance(record, ConfigRecord) and record.name == "min.insync.replicas":
+                _check_nobody_is_eligible(node, image, record)
             elif isinstance(record, RegisterBrokerRecord) or (
                 isinstance(record, BrokerRegistrationChangeRecord) and record.fenced > 0
             ):
@@ -185,6 +214,14 @@ class Decisions(Rule):
         elects = new.leader != old.leader or not set(old.replicas) <= set(new.replicas)
         if new.leader_epoch < old.leader_epoch + elects or new.partition_epoch <= old.partition_epoch:
             fail("an epoch does not grow", Guarantee.UNIQUE_IDS)
+        if problem := _wrong_move(old, new):
+            fail(problem)
+        if old.leader != NO_LEADER and new.leader == NO_LEADER:
+            if not new.isr and old.leader in new.replicas and new.last_known_elr != [old.leader]:
+                fail("the last leader is forgotten")
+            live = [one for one in new.replicas if one != self._lost and _is_active(image, one)]
+            if live and _setting(node, topic, "unclean.leader.election.enable") == "true":
+                fail("no leader is elected, although an unclean election is allowed", Guarantee.PROGRESS)
         complete = [one for one in (*old.isr, *old.elr) if one != self._lost]
         joined = [one for one in new.isr if one not in old.isr]
         for node_id in joined if new.leader in {old.leader, NO_LEADER} else [*joined, new.leader]:
@@ -202,6 +239,8 @@ class Decisions(Rule):
                 fail("the election is unclean, and no config or request allows it")
             if any(one in new.replicas and one in image.brokers and image.brokers[one].active for one in complete):
                 fail("the election is unclean, although a live replica has all committed records")
+            if not new.recovering:
+                fail("the leader of an unclean election does not have to recover")
             self.observer.committed_of(topic.name, topic.topic_id, index).unclean.append(new.leader_epoch)
             return
         if set(new.isr) != set(old.isr):
@@ -228,6 +267,87 @@ class Decisions(Rule):
         return None
 
 
+def _is_active(image: Image, node_id: int) -> bool:
+    known = image.brokers.get(node_id)
+    return known is not None and not known.fenced and not known.in_controlled_shutdown
+
+
+def _may_stop(node: Node, node_id: int) -> None:
+    image = node.broker.controller.image
+    for topic in image.topics.values():
+        for index, state in enumerate(topic.partitions):
+            if state.leader == node_id and any(one != node_id and _is_active(image, one) for one in state.replicas):
+                node.fail(f"broker {node_id} may stop, but still leads {topic.name}-{index}", Guarantee.PROGRESS)
+
+
+def _allocate(node: Node, allocate: Callable[[int, int], Any], node_id: int, epoch: int) -> Any:
+    image = node.broker.controller.image
+    free, first = image.next_producer_id, allocate(node_id, epoch)
+    if isinstance(first, int) and not free <= first < image.next_producer_id:
+        node.fail(f"broker {node_id} gets the producer ids from {first} on, but {free} is next", Guarantee.UNIQUE_IDS)
+    return first
+
+
+def _place(node: Node, place: Callable[[Any], Any], topic: Any) -> Any:
+    """Replicas go to live brokers, and to different racks, as long as there are some."""
+    image, records = node.broker.controller.image, place(topic)
+    live = {one.node_id: one.rack for one in image.brokers.values() if _is_active(image, one.node_id)}
+    for record in () if topic.assignments else records:
+        if isinstance(record, PartitionRecord):
+            racks, count = [live[one] for one in record.replicas if one in live], len(record.replicas)
+            if len(racks) < min(count, len(live)) or len(set(racks)) < min(count, len(set(live.values()))):
+                text = f"{topic.name}-{record.partition_id} is placed on {record.replicas}"
+                node.fail(f"{text}, but the live brokers have the racks {live}", Guarantee.ADMIN_CHANGES)
+    return records
+
+
+def _check_new_partition(node: Node, image: Image, record: PartitionRecord) -> None:
+    live = [one for one in record.replicas if _is_active(image, one)]
+    if len(set(record.replicas)) < len(record.replicas) or record.isr != live or [record.leader] != live[:1]:
+        name = f"{image.by_id[record.topic_id].name}-{record.partition_id}"
+        text = f"{name} begins with the replicas {record.replicas}, the ISR {record.isr} and leader {record.leader}"
+        node.fail(f"{text}, but {live} are alive", Guarantee.FENCED_BROKER)
+
+
+def _check_nobody_is_eligible(node: Node, image: Image, record: ConfigRecord) -> None:
+    """With a smaller minimum, a leader commits records that the eligible replicas lack."""
+    for topic in image.topics.values():
+        own = record.resource_type == Resource.TOPIC
+        if topic.name == record.resource_name if own else record.name not in topic.configs:
+            for index, state in enumerate(topic.partitions):
+                if state.elr and state.leader != NO_LEADER:
+                    text = f"{topic.name}-{index}: {state.elr} stay eligible after a change of {record.name}"
+                    node.fail(text, Guarantee.RECORDS_SURVIVE)
+
+
+def _reassign(node: Node, reassign: Callable[..., Any], targets: Any, **options: Any) -> Any:
+    states = {(topic, index): topic.partitions[index] for topic, index in targets}
+    originals = {key: [one for one in state.replicas if one not in state.adding] for key, state in states.items()}
+    refusals = reassign(targets, **options)
+    for (topic, index), state in states.items():
+        original = originals[topic, index]
+        wanted = list(targets[topic, index] or original)
+        goal = [one for one in state.replicas if one not in state.removing]
+        back = {one for one in state.replicas if one not in state.adding}  # the replicas after a cancellation
+        if refusals[topic, index] is None and (goal != wanted or back not in (set(original), set(wanted))):
+            text = f"{topic.name}-{index} must move from {original} to {wanted}, but has {_described(state)}"
+            node.fail(text, Guarantee.ADMIN_CHANGES)
+    return refusals
+
+
+def _wrong_move(old: Partition, new: Partition) -> str | None:
+    """Why a change ends a reassignment too early or too late, or None."""
+    original = set(old.replicas) - set(old.adding)
+    if original - set(new.replicas):
+        needed = set(new.replicas) - (original if len(new.replicas) >= len(original) else set())
+        if not needed <= {*old.isr, *new.isr}:
+            return "the old replicas are removed before the new ones are in sync"
+    moves = new.adding or new.removing
+    if moves and set(new.isr) - set(old.isr) - {new.leader} and set(new.replicas) - set(new.removing) <= set(new.isr):
+        return "the reassignment does not end, although all new replicas are in sync"
+    return None
+
+
 def _setting(node: Node, topic: Topic, name: str) -> str:
     layers = topic.configs, node.broker.controller.image.configs.get((Resource.BROKER, ""), {})
     text = next((layer[name] for layer in layers if name in layer), None) or node.broker.config.text(name)
@@ -236,4 +356,5 @@ def _setting(node: Node, topic: Topic, name: str) -> str:
 
 def _described(state: Partition) -> str:
     epochs = f"epochs {state.leader_epoch} and {state.partition_epoch}"
-    return f"leader {state.leader}, {epochs}, replicas {state.replicas}, ISR {state.isr}, eligible {state.elr}"
+    move = f" (adding {state.adding}, removing {state.removing})" if state.adding or state.removing else ""
+    return f"leader {state.leader}, {epochs}, replicas {state.replicas}{move}, ISR {state.isr}, eligible {state.elr}"

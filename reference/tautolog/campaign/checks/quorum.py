@@ -43,6 +43,7 @@ from tautolog.core.messages.remove_raft_voter import RemoveRaftVoterRequest
 from tautolog.core.messages.vote import VoteRequest, VoteResponse
 from tautolog.core.node import CONTROLLERS, Call
 from tautolog.core.quorum import state
+from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.voters import Voters
 from tautolog.sim.guarantees import Guarantee
@@ -111,6 +112,8 @@ class Elections(Rule):
         what = f"controller {node.node_id} votes for {data.replica_id} in epoch {data.replica_epoch}"
         if any(data.voter_directory_id) and data.voter_directory_id != quorum.directory_id:
             node.fail(f"{what}, in the name of its former disk", Guarantee.METADATA_SURVIVES)
+        if data.replica_epoch < quorum.epoch:
+            node.fail(f"{what}, although it is in epoch {quorum.epoch}", Guarantee.ONE_CONTROLLER)
         votes = self._votes.setdefault(data.replica_epoch, {})
         repeated = not data.pre_vote and votes.get(_voter(node)) == data.replica_id
         own = quorum.log.epoch_at(quorum.log.end_offset - 1) if quorum.log.end_offset else 0, quorum.log.end_offset
@@ -119,6 +122,8 @@ class Elections(Rule):
         if data.pre_vote:
             if isinstance(quorum.role, Leader):
                 node.fail(f"{what} in a pre-vote, although it is the leader", Guarantee.LEGAL_ELECTIONS)
+            if isinstance(quorum.role, Follower) and quorum.role.leader_id >= 0 and not quorum.role.leader_ended:
+                node.fail(f"{what} in a pre-vote, although it has a leader", Guarantee.LEGAL_ELECTIONS)
             self._pre_votes.setdefault(data.replica_id, []).append(_voter(node))
         else:
             asked.leaving.append(partial(self._count, node, data.replica_epoch, data.replica_id))

@@ -10,8 +10,11 @@ from tautolog.campaign.checks.cleanup import Compaction, Recovery, Retention
 from tautolog.campaign.checks.confirmations import CoordinatorAnswers, ProducedRecords
 from tautolog.campaign.checks.controller import Decisions
 from tautolog.campaign.checks.groups import GroupRecords, Members
+from tautolog.campaign.checks.membership import Lifecycles, Roles
+from tautolog.campaign.checks.metadata import Publishing, VoterSets
 from tautolog.campaign.checks.observer import Observer
 from tautolog.campaign.checks.offsets import CommittedOffsets, OffsetExpiry
+from tautolog.campaign.checks.permissions import Permissions
 from tautolog.campaign.checks.producers import Sequences
 from tautolog.campaign.checks.progress import Progress
 from tautolog.campaign.checks.quorum import ControllerAnswers, Elections, MetadataLog
@@ -42,6 +45,11 @@ RULES: Final = (
     Elections,
     MetadataLog,
     ControllerAnswers,
+    VoterSets,
+    Roles,
+    Lifecycles,
+    Publishing,
+    Permissions,
     Progress,
 )
 

@@ -186,11 +186,17 @@ class _Drawing:
             Focus.REPLICATION: [
                 self._divergence, self._two_failovers, self._flapping, self._last_replica, self._late_proposal, self._split,
             ],
-            Focus.QUORUM: [self._changing_voters, self._changing_voters, self._divergence, self._flapping, self._split],
+            Focus.QUORUM: [
+                self._changing_voters, self._lost_change, self._left_behind, self._divergence, self._flapping, self._split,
+            ],
         }  # fmt: skip
         if self._mix.focus in focused and (len(self._brokers) > 1 or self._mix.focus is Focus.GROUPS):
             scenes += self._subset(focused[self._mix.focus]) * 3
         yield from self._background()
+        if self._mix.focus is Focus.QUORUM and len(self._brokers) > 1:
+            yield from stream.pick([self._lost_change, self._left_behind])(
+                self._first_ms + stream.below(self._timeout_ms)
+            )
         count = stream.between(3, 9)
         for number in range(count):
             # The last scene begins early enough for its consequences.
@@ -469,6 +475,23 @@ class _Drawing:
         for voter in self._subset([controller, *self._brokers], 400_000):
             yield self._fault(trigger, "remove-voter", voter, delay_us=self._soon_us())
             yield self._fault(trigger, "add-voter", voter, delay_us=1000 * self._length_ms())
+
+    def _lost_change(self, at_ms: int) -> Iterator[Fault]:
+        """The controller appends a change of the voters, and ends before it has sent it. It returns when another one may lead."""
+        stream, trigger = self._stream, self._trigger(at_ms)
+        voter, changes = stream.pick(["@controller", *self._brokers]), ["remove-voter", "add-voter"]
+        lost_us = stream.pick([0, 0, 1000 * stream.between(50, self._timeout_ms // 2)])
+        for change, delay_us in zip(changes, [0, lost_us or 1000 * self._long_ms()], strict=True):
+            yield self._fault(trigger, change, voter, delay_us=delay_us)
+        for_ms = stream.between(self._timeout_ms // 8, self._timeout_ms)
+        yield self._fault(trigger, "kill", "@controller", for_ms=for_ms, delay_us=lost_us + 1)
+
+    def _left_behind(self, at_ms: int) -> Iterator[Fault]:
+        """A broker keeps its memory while it misses many changes of the metadata. It may then need a snapshot."""
+        stream = self._stream
+        trigger = self._trigger(at_ms, Moment("metadata-appended", 1))
+        for_ms = stream.between(2 * self._timeout_ms, 4 * self._timeout_ms)
+        yield self._fault(trigger, stream.pick(_SILENCES), stream.pick(["@other", "@other", "@node"]), for_ms=for_ms)
 
     def _damaged_disk(self, at_ms: int) -> Iterator[Fault]:
         """A broker returns with damaged logs or with an empty disk. An operator replaces the voter that it was."""

@@ -136,7 +136,9 @@ _ODDS: Final = {
         },
     ),
     Focus.QUORUM: _Odds(
-        (3, 3, 3, 4, 5, 2), {Feature.REASSIGNMENT: 40, Feature.SMALL_LIMITS: 40, Feature.LIVENESS: 25}, rarer=10
+        (3, 3, 3, 4, 5, 2),
+        {Feature.ADMIN: 75, Feature.REASSIGNMENT: 40, Feature.SMALL_LIMITS: 40, Feature.LIVENESS: 25},
+        rarer=10,
     ),
     Focus.ADMIN: _Odds(
         (1, 1, 3),

@@ -10,6 +10,7 @@
 
 from __future__ import annotations
 
+from collections import ChainMap
 from collections.abc import Iterator
 from functools import partial
 from typing import Final
@@ -19,6 +20,8 @@ from tautolog.campaign.checks.loading.comparison import Comparison, Rules
 from tautolog.campaign.checks.loading.sampling import Candidate, Sampler
 from tautolog.campaign.checks.loading.twin import loading, raise_contained, twin_of
 from tautolog.core.broker import Broker
+from tautolog.core.configs import definitions
+from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata.acls import Acls
 from tautolog.core.metadata.image import Partition
 from tautolog.core.metadata.publisher import Changes, Metadata
@@ -32,6 +35,16 @@ from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.steps import BrokenInvariant
 
 _COST_PER_LOOK: Final = 150
+_INHERITED: Final = {
+    "index.interval.bytes": "log.index.interval.bytes",
+    "max.message.bytes": "message.max.bytes",
+    "min.insync.replicas": "min.insync.replicas",
+    "retention.ms": "log.retention.ms",
+    "segment.ms": "log.roll.ms",
+    "flush.messages": "log.flush.interval.messages",
+    "delete.retention.ms": "log.cleaner.delete.retention.ms",
+}
+"""Configs of topics, and the configs of the broker that they replace."""
 _RULES: Final = Rules(
     volatile={
         Acls: ("_cache",),  # see `_check_memory`
@@ -133,6 +146,7 @@ class MetadataLoads(Check):
     def _check_memory(self, broker: Broker, disk: SimDisk, running: Running) -> int:
         self._check_copies(broker, running)
         self._check_effects(broker, twin_of(broker, disk))
+        self._check_configs(broker)
         acls = broker.image.acls
         self._compare(
             broker,
@@ -142,6 +156,28 @@ class MetadataLoads(Check):
             "in the ACLs",
         )
         return 500 + 30 * broker.image.partition_count
+
+    def _check_configs(self, broker: Broker) -> None:
+        """A start runs the same code as the live broker. So this finds the place that counts for each config a second time."""
+        if not broker.replicas._started:
+            return
+        image, cached = broker.image, broker.config._read
+        layers = ChainMap(
+            image.configs.get((Resource.BROKER, str(broker.node_id)), {}),
+            image.configs.get((Resource.BROKER, ""), {}),
+            broker.config._static,
+        )
+        known = definitions.broker()
+        wanted = {name: known[name].read(layers[name]) for name in layers if name in cached and name in known}
+        self._compare(broker, "the configs", {name: cached[name] for name in wanted}, wanted, "in the metadata")
+        for (name, index), partition in broker.replicas.partitions.items():
+            for own, inherited in _INHERITED.items():
+                text = image.topics[name].configs.get(own) or layers.get(inherited)
+                if text is not None:
+                    found = getattr(partition.log.config, own.replace(".", "_"))
+                    self._compare(
+                        broker, f"the log of {name}-{index}", {own: found}, {own: int(text)}, "in the metadata"
+                    )
 
     def _check_copies(self, broker: Broker, running: Running) -> None:
         offset = broker.metadata.end_offset

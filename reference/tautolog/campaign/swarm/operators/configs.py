@@ -26,6 +26,8 @@ VALUES: Final[Mapping[Resource, Mapping[str, Sequence[str]]]] = {
         "compression.type": ["producer", "lz4"],
         "min.cleanable.dirty.ratio": ["0.25", "0.75"],
         "flush.messages": ["1", "7"],
+        "min.insync.replicas": ["3", "1", "3"],
+        "unclean.leader.election.enable": ["true", "false"],
     },
     Resource.GROUP: {
         "share.auto.offset.reset": ["earliest", "by_duration:PT1H"],
@@ -166,17 +168,21 @@ class Tuning(Operator):
     """Changes configs of the workload's topics that no client notices. The checks in the brokers see whether the open logs follow."""
 
     name = "tuning"
-    _VALUES: Final = {"index.interval.bytes": ["0", "64", "4096"], "max.message.bytes": ["500000", "2000000"]}
+    _VALUES: Final = (
+        ("index.interval.bytes", "log.index.interval.bytes", ["0", "64", "4096"]),
+        ("max.message.bytes", "message.max.bytes", ["500000", "2000000"]),
+    )
+    """The name of a config for topics, its name for brokers, and its values."""
 
     def step(self) -> Script[None]:
-        """Set one config of one topic."""
-        pick = self.stream.pick
-        name = pick(list(self._VALUES))
-        entry = altering.AlterableConfig(name, SET, pick(self._VALUES[name]))
-        resource = altering.AlterConfigsResource(Resource.TOPIC, pick(list(self.scene.topics)), [entry])
-        self.expect_error(
-            (yield from self.ask(self.any_broker(), altering.IncrementalAlterConfigsRequest([resource]))), 0
-        )
+        """Set or delete one config of one topic, of one broker, or of all brokers."""
+        pick, broker = self.stream.pick, self.any_broker()
+        of_topics, of_brokers, values = pick(self._VALUES)
+        topic = Resource.TOPIC, pick(list(self.scene.topics)), of_topics
+        kind, name, config = pick([topic, topic, *((Resource.BROKER, one, of_brokers) for one in ("", str(broker)))])
+        entry = altering.AlterableConfig(config, pick([SET, SET, DELETE]), pick(values))
+        body = altering.IncrementalAlterConfigsRequest([altering.AlterConfigsResource(kind, name, [entry])])
+        self.expect_error((yield from self.ask(broker, body)), 0)
 
 
 def _resource(subject: Subject) -> tuple[Resource, str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
@@ -17,6 +17,8 @@ from tautolog.campaign.swarm.operators.mistakes import Mistakes
 from tautolog.campaign.swarm.operators.offsets import Offsets, ShareOffsets
 from tautolog.campaign.swarm.operators.operator import Asker, Operator, Scene
 from tautolog.campaign.swarm.operators.records import Records
+from tautolog.campaign.swarm.operators.rivals import OtherRival, Rival
+from tautolog.campaign.swarm.operators.stragglers import Stragglers
 from tautolog.campaign.swarm.operators.topics import Topics
 from tautolog.campaign.swarm.operators.transactions import Transactions
 from tautolog.sim.clients.logins import Login
@@ -34,15 +36,27 @@ KINDS: Final[tuple[tuple[type[Operator], Feature, int, int], ...]] = (
     (Members, Feature.ADMIN, 400_000, 30),
     (Transactions, Feature.ADMIN, 150_000, 6),
     (Configs, Feature.ADMIN, 200_000, 10),
-    (Tuning, Feature.ADMIN, 600_000, 3),
+    (Tuning, Feature.ADMIN, 600_000, 5),
     (Features, Feature.ADMIN, 60_000, 4),
     (Inspection, Feature.ADMIN, 300_000, 25),
     (Mistakes, Feature.ADMIN, 250_000, 15),
+    (Stragglers, Feature.ADMIN, 150_000, 12),
+    (Rival, Feature.ADMIN, 120_000, 60),
+    (OtherRival, Feature.ADMIN, 0, 60),
     (security.Acls, Feature.LOGINS, 500_000, 10),
     (security.Users, Feature.LOGINS, 300_000, 8),
     (security.Quotas, Feature.QUOTAS, 700_000, 8),
 )
 """Each operator, its feature, how many of a million seeds with this feature have it, and its number of steps in a run."""
+
+_OF_QUORUM: Final[Mapping[type[Operator], int]] = {
+    Topics: 800_000,
+    Stragglers: 700_000,
+    Rival: 400_000,
+    Configs: 300_000,
+    Tuning: 300_000,
+}
+"""The operators of a seed with the focus on the quorum. They keep the metadata log busy, so that a node that is away misses something."""
 
 
 class _Node(ScriptClient):
@@ -84,7 +98,9 @@ class Crew:
         likelier = 2 if self._mix.focus is Focus.ADMIN else 1
         for kind, feature, per_million, steps in KINDS:
             host, own = f"operator-{kind.name}", stream(f"workload/operator-{kind.name}")
-            chosen = feature in self._mix and own.happens(per_million * likelier)
+            odds = _OF_QUORUM.get(kind, 0) if self._mix.focus is Focus.QUORUM else per_million * likelier
+            has_rival = kind is OtherRival and any(type(one) is Rival for one in self._operators)
+            chosen = feature in self._mix and (own.happens(odds) or has_rival)
             if chosen and (participants.wanted is None or host in participants.wanted):
                 self._operators.append(kind(self._scene, own))
                 script = partial(self._work, self._operators[-1], steps)

@@ -10,6 +10,7 @@ from tautolog.core import api
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.core.node import CONTROLLERS
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.link import Destination, Failure
 from tautolog.sim.clients.logins import Login
@@ -78,6 +79,10 @@ class Scene(NamedTuple):
             if process.is_serving and process.node.metadata.end_offset >= metadata_offset
         ]
 
+    def controllers(self) -> list[int]:
+        """The brokers that serve, and take themselves for the active controller."""
+        return [broker for broker in self.serving() if self.node(broker).quorum.leader is not None]
+
     def newest_metadata(self) -> int:
         """The end of the metadata that any broker has applied."""
         return max((int(one.node.metadata.end_offset) for one in self.brokers if one.node is not None), default=0)
@@ -133,6 +138,12 @@ class Asker:
         return (
             yield Ask(Destination(self.scene.brokers[broker - 1].host, PORT, login=login), body, version, client_id)
         )
+
+    def ask_as_node(self, broker: int, body: Message, version: int) -> Script[Any]:
+        """Send a request to the listener for nodes. It has no logins, so this works only in a run without them."""
+        process = self.scene.brokers[broker - 1]
+        self._last = broker, body, version
+        return (yield Ask(Destination(process.host, process.listeners[CONTROLLERS]), body, version))
 
     def any_broker(self) -> int:
         """Choose a broker, if possible one that serves."""

@@ -27,7 +27,8 @@ from tautolog.sim.clients.process import LOGIN_REFUSED
 from tautolog.sim.clients.scripts import Script
 from tautolog.sim.guarantees import Guarantee
 
-_OPERATIONS: Final = (Operation.READ, Operation.WRITE, Operation.DESCRIBE, Operation.ALTER_CONFIGS)
+_DESCRIBING: Final = (Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER)
+_OPERATIONS: Final = (*_DESCRIBING, Operation.DESCRIBE, Operation.ALTER_CONFIGS, Operation.DESCRIBE_CONFIGS)
 _ELSEWHERE: Final = ("192.0.2.1", "192.0.2.0/24")
 """No simulated machine has these addresses."""
 
@@ -54,7 +55,7 @@ class Acls(Keeper):
         pick, topic = self.stream.pick, self._topic
         literal, prefixed = int(PatternType.LITERAL), int(PatternType.PREFIXED)
         pattern = pick([(topic, literal), ("*", literal), (topic[:2], prefixed), (topic[:2], literal), ("x", prefixed)])
-        operation = pick([*_OPERATIONS, Operation.ALL])
+        operation = pick([*_OPERATIONS, Operation.ALL, Operation.ALL])
         permission = pick([Permission.ALLOW, Permission.ALLOW, Permission.DENY])
         kind = pick([ResourceType.TOPIC] * 4 + [ResourceType.GROUP])
         host = pick(["*", "*", "*", "*", *_ELSEWHERE])
@@ -126,7 +127,9 @@ def _permitted(acls: list[Acl], topic: str) -> list[str]:
         if acl.resource_type == ResourceType.TOPIC and acl.host not in _ELSEWHERE and _applies(acl, topic)
         if acl.operation in {operation, Operation.ALL}
     }
-    if said & {(Operation.READ, Permission.ALLOW), (Operation.WRITE, Permission.ALLOW)}:
+    if (Operation.ALTER_CONFIGS, Permission.ALLOW) in said:
+        said.add((Operation.DESCRIBE_CONFIGS, Permission.ALLOW))
+    if any((operation, Permission.ALLOW) in said for operation in _DESCRIBING):
         said.add((Operation.DESCRIBE, Permission.ALLOW))
     found = [one.name for one in _OPERATIONS if (one, Permission.ALLOW) in said and (one, Permission.DENY) not in said]
     return found if Operation.DESCRIBE.name in found else []

@@ -49,6 +49,21 @@ class Topics(Keeper):
 
     name = "topics"
 
+    def new_name(self) -> str:
+        """With an underscore in place of its period, the name would collide."""
+        return f"{self.name}.{len(self.subjects)}"
+
+    def work_on(self, subject: Subject) -> Script[None]:
+        """Sometimes replace the topic at once. A broker that is behind then gets the deletion and the creation together."""
+        for change in [self._delete, self._create] if subject.state and self.stream.happens(200_000) else []:
+            broker = yield from self.reach(subject)
+            if broker is None or subject.retired:
+                return
+            yield from self.make(broker, subject, change(subject), in_earnest=True)
+            subject.topic_id = None
+        if not subject.retired:
+            yield from super().work_on(subject)
+
     def changes(self, subject: Subject) -> Sequence[Callable[[Subject], Change]]:
         """The changes of a topic that exists, or of one that does not."""
         if subject.state is None:
@@ -99,6 +114,7 @@ class Topics(Keeper):
         body, error = self.stream.pick(
             [
                 (creation(name, 1, {"segment.ms": "1234"}), ErrorCode.TOPIC_ALREADY_EXISTS),
+                (creation(name.replace(".", "_"), 1, {}), ErrorCode.INVALID_TOPIC_EXCEPTION),
                 (growth(name, count - self.stream.below(2), None), ErrorCode.INVALID_PARTITIONS),
                 (growth(name, count + 2, [[1]]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
                 (growth(name, count + 1, [[99]]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),

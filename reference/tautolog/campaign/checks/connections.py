@@ -1,0 +1,84 @@
+"""Each wait in the server around a broker has something that ends it.
+
+A lost wake-up rarely shows in a history: the next bytes on the connection make up for it, or the client gives up and connects again.
+
+* The server's timer is set for the next timer of the node.
+* A call to another node waits for a sync, or is on a connection and has its timeout.
+* A connection serves each complete request that need not wait, and sends each answer that is ready.
+"""
+
+# ruff: noqa: SLF001  # these checks read private state
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from tautolog.campaign.checks import Check, Running
+from tautolog.core.broker import Broker
+from tautolog.core.messages.api_keys import PRODUCE
+from tautolog.core.node import Call
+from tautolog.net.connection import Connection, State
+from tautolog.net.server import Server
+from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.server_process import ServerProcess
+from tautolog.sim.steps import BrokenInvariant
+from tautolog.wire.frames import SIZE_BYTES
+
+_LOST_MS: Final = 500
+"""A call that has failed at once is in no queue until the next callback."""
+
+
+class Connections(Check):
+    """Looks at the servers between their callbacks."""
+
+    def __init__(self, processes: Sequence[ServerProcess]) -> None:
+        self._processes = processes
+        self._missing_ms: dict[tuple[Broker, int], int] = {}
+
+    def look(self, running: Running) -> None:  # noqa: ARG002  # it needs the servers
+        """See `Check.look`."""
+        for process in self._processes:
+            server, broker = process.server, process.node
+            if server is not None and server.started and not server.stopping and not server.driver._stopped:
+                for text in self._problems(server, broker):
+                    raise BrokenInvariant(broker.node_id, text, Guarantee.ANSWERED)
+
+    def _problems(self, server: Server, broker: Broker) -> Iterator[str]:
+        driver, wake_ms = server.driver, broker.next_wake()
+        if wake_ms is not None and (driver._wake is None or driver._wake_ms > wake_ms):
+            yield "the server does not wake the node for its next timer"
+        held = (*driver._durability._for_metadata, *driver._durability._for_all)
+        known = {effect.number for _, _, effect in held if type(effect) is Call}
+        for (host, _, name), channel in server._calls._channels.items():
+            for pending in (*channel._sent, *channel._unsent):
+                known.add(pending.call.number)
+                if pending.call.number and pending.open:
+                    timer, latest_s = pending.timer, server._calls.loop.time() + pending.call.timeout_ms / 1000
+                    if timer is None or timer.cancelled() or timer.when() > latest_s + 0.001:
+                        yield f"a call to {host} on the channel {name} does not have its timeout"
+        now_ms = broker.now.monotonic_ms
+        for number in broker._calls:
+            if number not in known and now_ms - self._missing_ms.setdefault((broker, number), now_ms) > _LOST_MS:
+                yield "a call to another node is on no connection, and has no outcome"
+        for listener, _ in server._listeners.values():
+            for connection in listener._connections.values():
+                if isinstance(connection, Connection) and (text := _forgotten(connection)):
+                    yield f"the connection of {connection.peer.host} {text}"
+
+
+def _forgotten(connection: Connection) -> str | None:
+    """The work of a connection for which it has no turn."""
+    if connection._state is not State.OPEN or connection._turn_due or connection._transport.is_closing():
+        return None
+    answers, buffer = connection._answers, connection._buffer
+    if answers.size or (answers.open and answers.open[0].answer_bytes is not None):
+        return "does not send an answer that is ready"
+    if connection.blocked_ms is not None or connection._muted is not None or connection._listener.no_fetches:
+        return None
+    if any(request.key != PRODUCE or not request.decided for request in answers.open):
+        return None
+    unserved = buffer.data[buffer.begin : buffer.end]
+    if len(unserved) >= SIZE_BYTES + int.from_bytes(unserved[:SIZE_BYTES], "big"):
+        return "does not serve a request that need not wait"
+    return None if connection._reading else "does not read again"

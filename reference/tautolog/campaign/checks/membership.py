@@ -1,0 +1,244 @@
+"""A node keeps its place in the cluster. Another fault or timeout often repairs these mistakes before a client notices them.
+
+* A broker sends heartbeats until it has left, and they claim only metadata that it has.
+* It opens its partitions only with the metadata of its own registration, and serves only when it is unfenced.
+* It claims a clean shutdown only if its disk has kept all data.
+* Each request to the controller ends once and in time, and not with the answer of a node that is no controller.
+* A forwarded request keeps the principal and the address of its client.
+* Each role in the quorum has its timer, a follower fetches, and a leader without a majority resigns.
+"""
+
+# ruff: noqa: SLF001  # these checks read private state
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from ipaddress import ip_address
+from typing import Any, Final
+
+import attrs
+
+from tautolog.campaign.checks.observer import Node, Observer, Rule, around
+from tautolog.core import channel, lifecycle
+from tautolog.core.control import METADATA_FETCHES
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages._base import Message
+from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest
+from tautolog.core.messages.broker_registration import BrokerRegistrationRequest
+from tautolog.core.messages.fetch import FetchRequest
+from tautolog.core.messages.fetch_snapshot import FetchSnapshotRequest
+from tautolog.core.node import CONTROLLERS, Answer, Call, Effect, Outcome, Ready
+from tautolog.core.ports import Instant
+from tautolog.core.quorum.follower import Follower
+from tautolog.core.quorum.leader import Leader
+from tautolog.core.quorum.state import NOBODY
+from tautolog.sim.guarantees import Guarantee
+
+_SLACK_MS: Final = 20
+
+
+def _has_run_its_timers(node: Node) -> bool:
+    wake_ms = node.broker.next_wake()
+    return wake_ms is None or wake_ms > node.now_ms
+
+
+@attrs.define(eq=False)
+class _Sent:
+    """A request to the controller without an outcome."""
+
+    body: Message
+    deadline_ms: int
+
+
+@attrs.define
+class _Broker:
+    open: list[_Sent] = attrs.field(factory=list)
+    beaten_ms: int = 0
+    """The last time at which a heartbeat or a registration ended, or could not be sent yet."""
+    leaves: bool = False
+
+
+class Lifecycles(Rule):
+    """Observes the requests that each broker sends to the controller."""
+
+    reads_logs = False
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._brokers: dict[Node, _Broker] = {}
+        self._forwarded: set[tuple[int, str, str]] = set()
+
+    def watch(self, node: Node) -> None:
+        """See `Rule.watch`."""
+        self._brokers[node] = _Broker()
+        around(node.broker.channel, "send", partial(self._send, node))
+        around(node.broker.metadata, "publish", partial(self._publish, node))
+
+    def _send(
+        self,
+        node: Node,
+        send: Callable[..., None],
+        key: int,
+        versions: tuple[int, int],
+        body: Message,
+        then: Callable[[Outcome], None],
+        **options: Any,
+    ) -> None:
+        broker, own = node.broker, self._brokers[node]
+        if isinstance(body, BrokerHeartbeatRequest):
+            own.leaves |= body.want_shut_down
+            if body.current_metadata_offset >= broker.metadata.end_offset:
+                node.fail("a heartbeat claims metadata that the broker has not applied", Guarantee.FENCED_BROKER)
+        claims_clean = isinstance(body, BrokerRegistrationRequest) and body.previous_broker_epoch >= 0
+        if claims_clean and not broker.lifecycle._kept_data:
+            node.fail("the broker claims a clean shutdown, but may have lost data", Guarantee.RECORDS_SURVIVE)
+        sent = _Sent(body, node.now_ms + options.get("timeout_ms", channel.TIMEOUT_MS) + channel.TRY_MS)
+        own.open.append(sent)
+
+        def ended(outcome: Outcome) -> None:
+            name = type(body).__name__
+            if sent not in own.open:
+                node.fail(f"a {name} to the controller ends twice", Guarantee.ANSWERED)
+            own.open.remove(sent)
+            if _is_membership(body):
+                own.beaten_ms = node.now_ms
+            answer = outcome.message if isinstance(outcome, Answer) else None
+            if getattr(answer, "error_code", answer) == ErrorCode.NOT_CONTROLLER:
+                node.fail(f"a {name} is not sent again to the next controller", Guarantee.PROGRESS)
+            then(outcome)
+
+        send(key, versions, body, ended, **options)
+
+    def _publish(self, node: Node, publish: Callable[[], None]) -> None:
+        if node.broker.metadata.end_offset <= node.broker.lifecycle.epoch:
+            text = "the broker opens its partitions with metadata from before its registration"
+            node.fail(text, Guarantee.FENCED_BROKER)
+        publish()
+
+    def produced(self, node: Node, effect: Effect) -> None:
+        """Clients may connect only to a broker that the controller has unfenced."""
+        if type(effect) is Ready:
+            known = node.broker.image.brokers.get(node.node_id)
+            if known is None or known.fenced or known.incarnation_id != node.broker.lifecycle._incarnation_id:
+                node.fail("the broker serves clients before it is unfenced", Guarantee.FENCED_BROKER)
+
+    def calling(self, node: Node, call: Call) -> None:  # noqa: ARG002  # any node may forward
+        """Remember the client of a forwarded request."""
+        if call.client is not None:
+            name = call.client.host.removeprefix("/").encode()
+            # Only simulated clients have names. In an envelope, a name with the length of an address is one.
+            host = f"/{ip_address(name)}" if len(name) in {4, 16} else call.client.host
+            self._forwarded.add((call.key, call.client.principal, host))
+
+    def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002
+        """The controller sees this client."""
+        if node.step != "receive" or (peer := arguments[0]).forwarder is None:
+            return
+        if (arguments[1].key, peer.principal, peer.host) not in self._forwarded:
+            text = f"a forwarded request arrives as that of {peer.principal} at {peer.host}, who has not sent it"
+            node.fail(text, Guarantee.PERMISSIONS)
+
+    def look(self, node: Node) -> None:
+        """No request is overdue, and the next heartbeat is not either."""
+        broker, own = node.broker, self._brokers[node]
+        if not _has_run_its_timers(node):
+            return
+        for sent in own.open:
+            if node.now_ms > sent.deadline_ms + _SLACK_MS:
+                node.fail(f"a {type(sent.body).__name__} to the controller does not end", Guarantee.ANSWERED)
+        catches_up = broker.metadata.end_offset <= broker.lifecycle.epoch
+        if own.leaves or catches_up or any(_is_membership(sent.body) for sent in own.open):
+            own.beaten_ms = node.now_ms
+        limit_ms = max(broker.config.get_int("broker.session.timeout.ms") // 3, lifecycle.RETRY_MS)
+        if (silent_ms := node.now_ms - own.beaten_ms) > limit_ms + _SLACK_MS:
+            node.fail(f"the broker has sent no heartbeat for {silent_ms} ms", Guarantee.PROGRESS)
+
+
+def _is_membership(body: Message) -> bool:
+    return isinstance(body, (BrokerHeartbeatRequest, BrokerRegistrationRequest))
+
+
+@attrs.define
+class _Member:
+    term: tuple[object, ...] = ()
+    """The role and the voters."""
+    since_ms: int = 0
+    epoch: int = 0
+    fetches: set[int] = attrs.field(factory=set)
+    fetched_ms: int = 0
+    heard_ms: dict[int, int] = attrs.field(factory=dict)
+    stopped: bool = False
+
+
+class Roles(Rule):
+    """Observes the fetches of the metadata log, on both sides."""
+
+    reads_logs = False
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._members: dict[Node, _Member] = {}
+
+    def watch(self, node: Node) -> None:
+        """See `Rule.watch`."""
+        own = self._members[node] = _Member()
+
+        def install(install: Callable[..., None], snapshot: Any, data: Any, then: Callable[[Any], None]) -> None:
+            def installed(content: Any) -> None:
+                own.fetches.discard(0)
+                own.fetched_ms = node.now_ms
+                then(content)
+
+            install(snapshot, data, installed)
+            own.fetches.add(0)  # the wait for the sync of a snapshot counts as a fetch
+
+        def stop(stop: Callable[[], None]) -> None:
+            own.stopped = True
+            stop()
+
+        around(node.broker.quorum.log, "install", install)
+        around(node.broker.quorum, "stop", stop)
+
+    def calling(self, node: Node, call: Call) -> None:
+        """A fetch begins."""
+        if call.channel == METADATA_FETCHES:
+            self._members[node].fetches.add(call.number)
+
+    def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:
+        """A fetch ends, or arrives."""
+        if node.step == "answered":
+            own = self._members[node]
+            if arguments[0] in own.fetches:
+                own.fetches.remove(arguments[0])
+                own.fetched_ms = now.monotonic_ms
+        elif node.step == "receive" and arguments[0].listener == CONTROLLERS:
+            body = arguments[1].body
+            if type(body) is FetchSnapshotRequest:
+                self._members[node].heard_ms[body.replica_id] = now.monotonic_ms
+            elif type(body) is FetchRequest and arguments[1].client_id == METADATA_FETCHES:
+                self._members[node].heard_ms[body.replica_state.replica_id] = now.monotonic_ms
+
+    def look(self, node: Node) -> None:
+        """Check the role that the node has now."""
+        quorum, own, now_ms = node.broker.quorum, self._members[node], node.now_ms
+        role, timing, what = quorum.role, quorum.timing, f"controller {node.node_id}"
+        if quorum.epoch < own.epoch:
+            node.fail(f"{what} goes back from epoch {own.epoch} to {quorum.epoch}", Guarantee.ONE_CONTROLLER)
+        own.epoch = quorum.epoch
+        if own.term != (role, quorum.voters):
+            own.term, own.since_ms = (role, quorum.voters), now_ms
+        if own.stopped or not _has_run_its_timers(node):
+            return
+        if isinstance(role, Leader):
+            heard = [now_ms if one == node.node_id else own.heard_ms.get(one, 0) for one in quorum.voters.ids]
+            alone_ms = now_ms - max(sorted(heard)[(len(heard) - 1) // 2], own.since_ms)
+            if alone_ms > 3 * timing.fetch_timeout_ms + _SLACK_MS:  # it looks twice in this time
+                node.fail(f"{what} still leads after {alone_ms} ms without a majority", Guarantee.PROGRESS)
+            return
+        if quorum.is_voter and (role._timer is None or role._timer.action is None):
+            node.fail(f"{what} is a voter, but no timer starts its next election", Guarantee.PROGRESS)
+        if isinstance(role, Follower) and role.leader_id != NOBODY and not role.leader_ended and not own.fetches:
+            idle_ms = now_ms - max(own.fetched_ms, own.since_ms)
+            if idle_ms > timing.request_timeout_ms + _SLACK_MS:
+                node.fail(f"{what} has not fetched the metadata for {idle_ms} ms", Guarantee.PROGRESS)
