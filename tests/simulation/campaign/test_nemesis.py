@@ -148,3 +148,15 @@ def test_two_voters_elect_a_leader_after_it_has_appended_its_own_removal(crashes
         Nemesis(world, Recorder(lambda: world.now_ns), plan)
         assert world.run_for(30_000, lambda: other.node.quorum.leader is not None)
         assert other.node.quorum.voters.ids == [other.node.node_id]
+
+
+def test_node_with_a_new_disk_is_never_elected_as_the_voter_that_it_was(scene):
+    wiped, *others = scene.cluster.brokers
+    scene.nemesis(Fault(0, "wipe", (wiped.name,), 100))
+    scene.world.run_for(10_000)
+    assert wiped.node.quorum.log.end_offset == others[0].node.quorum.log.end_offset
+    # After a restart, it does not know that the record with the disks of the voters is committed.
+    scene.nemesis(*(Fault(0, "kill", (one.name,), 100 if one is wiped else 5000) for one in scene.cluster.brokers))
+    scene.world.run_for(1000)
+    assert wiped.node.quorum.high_watermark == 0
+    assert not wiped.node.quorum.may_campaign
