@@ -19,6 +19,7 @@ from tautolog.core.messages.api_keys import FIND_COORDINATOR, SHARE_ACKNOWLEDGE,
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 from tautolog.core.ports import Chance, Instant
+from tautolog.core.records.batch import batches, check
 from tautolog.core.share.in_flight import Answer
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
 from tautolog.sim.clients.cluster import ClusterClient
@@ -220,7 +221,7 @@ class ShareConsumer(ClusterClient):
     def _ended(self, sent: Sent, outcome: Any) -> None:
         session = self._sessions[sent.broker]
         session.busy = False
-        if isinstance(outcome, Failure) or outcome.error_code:
+        if isinstance(outcome, Failure) or outcome.error_code or (sent.partitions and _is_damaged(outcome)):
             session.epoch = INITIAL_EPOCH
             word = "fail" if isinstance(outcome, Failure) and not outcome.sent else "info"
             self._events.append(Ended(sent, word, [], dict.fromkeys(sent.answers, word)))
@@ -250,6 +251,12 @@ class ShareConsumer(ClusterClient):
 
 _REMOVED: Final = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.GROUP_ID_NOT_FOUND)
 _OUTCOMES: Final = {ErrorCode.NONE: "ok", ErrorCode.INVALID_RECORD_STATE: "fail", ErrorCode.INVALID_REQUEST: "fail"}
+
+
+def _is_damaged(answer: fetching.ShareFetchResponse) -> bool:
+    """Whether a batch has a wrong checksum. The consumer drops such an answer, and gets the records again when their locks expire."""
+    parts = (part.records or b"" for topic in answer.responses for part in topic.partitions)
+    return not all(check(records, batch.position, batch) for records in parts for batch in batches(records))
 
 
 def _batches(answers: dict[int, Answer]) -> list[tuple[int, int, list[int]]]:
