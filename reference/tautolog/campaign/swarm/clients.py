@@ -136,8 +136,8 @@ class Swarm(Participants):
         if self.shared.filled:
             filling = partial(FillingApplication, pause_ms=mix.pause_ms // 2)
             self.add(self.others, "filler", self.client(Producer, filling, **self._producing(self._stream("filler"))))
-        if Feature.RETENTION in mix and self._stream("tailer").below(2):
-            tailing = partial(TailingApplication, pause_ms=2 * timeout)
+        if Feature.RETENTION in mix and (mix.focus is Focus.LOGS or self._stream("tailer").below(2)):
+            tailing = partial(TailingApplication, pause_ms=2 * mix.pause_ms)
             self.add(self.others, "tailer", self.client(Consumer, tailing, **self._consuming(self._stream("tailer"))))
         if Feature.REASSIGNMENT in mix or Feature.RETENTION in mix:
             moving = partial(MovingApplication, mix=mix)

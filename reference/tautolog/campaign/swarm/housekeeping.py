@@ -39,7 +39,7 @@ class FillingApplication(Application):
 
 
 class TailingApplication(Application):
-    """Reads the topic with retention so slowly that its records disappear under it."""
+    """Reads the topic with retention so slowly that its records disappear under it. It often returns to the start of the log."""
 
     client: Consumer
 
@@ -53,6 +53,8 @@ class TailingApplication(Application):
 
     def _poll(self) -> None:
         self.client.poll(self.client.now, 3)
+        if not self.shared.quiet and self.stream.happens(400_000):
+            self.client.rewind(self.client.now)
 
     def _look(self) -> None:
         self.client.take_events()

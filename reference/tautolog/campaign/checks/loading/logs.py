@@ -3,6 +3,7 @@
 * A recovery from a copy of the folder, with its checkpoint, indexes, snapshots and epochs, gives the live log.
 * A recovery from the batches alone gives the same. This finds state that was wrong before it was written to these files.
 * Replicas that have the same committed batches have the same producers and leader epochs.
+* A snapshot of the producers restores them. This is so cheap that it runs at each change, not only when the log writes one.
 """
 
 # ruff: noqa: SLF001  # these checks compare private state
@@ -15,6 +16,7 @@ from typing import Final
 
 from tautolog.campaign.checks import Check, Running
 from tautolog.campaign.checks.loading.comparison import Comparison, Difference, Rules
+from tautolog.campaign.checks.loading.producer_states import through_a_snapshot
 from tautolog.campaign.checks.loading.recoveries import (
     Recoveries,
     cost_of,
@@ -45,6 +47,7 @@ class LogsLoad(Check):
         self._recoveries = recoveries
         self._sampler = Sampler(_COST_PER_LOOK)
         self._checks = 0
+        self._encoded_at: dict[Log, int] = {}
 
     def watch(self, broker: Broker, disk: SimDisk) -> None:
         """Check each log that is closed in a clean stop."""
@@ -71,6 +74,11 @@ class LogsLoad(Check):
     def look(self, running: Running) -> None:
         """See `Check.look`."""
         self._sampler.look(self._candidates(running))
+        for broker, _, partition in _settled(running):
+            log = partition.log
+            if partition.leads and log.producers.producers and self._encoded_at.get(log) != log.end_offset:
+                self._encoded_at[log] = log.end_offset
+                _report(broker, log, _EXACT.difference(*through_a_snapshot(log)), "after a producer snapshot")
 
     def before_restart(self, running: Running) -> None:
         """Recover one replica of each partition, and compare it with the others."""

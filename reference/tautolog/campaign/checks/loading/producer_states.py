@@ -33,6 +33,15 @@ def normal_states(
     return {"producers": one}, {"producers": other}
 
 
+def through_a_snapshot(log: Log) -> tuple[dict[str, object], dict[str, object]]:
+    """Return the live states, and what a snapshot that is written now would restore."""
+    live, loaded = copy(log.producers), ProducerStates()
+    live.producers = {key: copy(known) for key, known in live.producers.items()}  # encoding fills their caches
+    loaded.load(live.encode())
+    one, other = (_normal(states, (), log.start_offset, log.end_offset) for states in (live, loaded))
+    return {"producers": one}, {"producers": other}
+
+
 def _normal(states: ProducerStates, expired: Collection[int], start: int, committed: int) -> ProducerStates:
     normal = copy(states)
     normal.changed = False  # says whether the next checkpoint needs a snapshot
