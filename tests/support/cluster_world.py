@@ -169,6 +169,14 @@ class ClusterWorld(Nodes):
             data = partition.log.read(len(known), 1 << 30, partition.high_watermark, at_least_one=True)
             known += [record.value for record in records(data) if record.offset >= len(known)]
 
+    def _all_committed(self):
+        brokers = [process.broker for process in self.processes.values()]
+        return all(
+            one.high_watermark == one.log.end_offset
+            for broker in brokers
+            for one in broker.replicas.partitions.values()
+        )
+
     def settled(self):
         """Wait until all replicas are in sync. Check that their logs are equal and have all acknowledged records."""
         self.cut.clear()
@@ -187,6 +195,9 @@ class ClusterWorld(Nodes):
 
         assert self.run(60_000, in_sync), "\n".join(self.reports[-30:])
         self.run(6000)  # a lost fetch is sent again after three seconds
+        if not self._all_committed():  # and if that one is lost, too, after `replica.socket.timeout.ms`
+            self.run(30_000, self._all_committed)
+            self.run(1000)
         self.check()
         if self.offset >= 0:
             coordinator = self.processes[self.leader(OFFSETS_TOPIC, 0)].broker
