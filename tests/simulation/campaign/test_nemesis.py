@@ -160,3 +160,19 @@ def test_node_with_a_new_disk_is_never_elected_as_the_voter_that_it_was(scene):
     scene.world.run_for(1000)
     assert wiped.node.quorum.high_watermark == 0
     assert not wiped.node.quorum.may_campaign
+
+
+def test_new_voter_that_has_not_read_its_addition_lets_the_other_one_be_elected():
+    with World(Seeded(1)) as world:
+        cluster = Cluster(world, 2)
+        cluster.start()
+        (leader,) = [broker for broker in cluster.brokers if broker.node.quorum.leader is not None]
+        (other,) = [broker for broker in cluster.brokers if broker is not leader]
+        recorder = Recorder(lambda: world.now_ns)
+        Nemesis(world, recorder, [Fault(0, "remove-voter", (other.name,))])
+        world.run_for(1000)
+        plan = [Fault(0, "isolate", (leader.name,), 2000), Fault(0, "add-voter", (other.name,))]
+        Nemesis(world, recorder, [*plan, Fault(0, "kill", (leader.name,), 100, delay_us=100_000)])
+        world.run_for(1000)
+        assert (len(leader.node.quorum.voters), other.node.quorum.is_voter) == (2, False)
+        assert world.run_for(10_000, lambda: other.node.quorum.is_voter)

@@ -122,7 +122,8 @@ class Elections(Rule):
         if data.pre_vote:
             if isinstance(quorum.role, Leader):
                 node.fail(f"{what} in a pre-vote, although it is the leader", Guarantee.LEGAL_ELECTIONS)
-            if isinstance(quorum.role, Follower) and quorum.role.leader_id >= 0 and not quorum.role.leader_ended:
+            follows = isinstance(quorum.role, Follower) and quorum.role.leader_id >= 0 and not quorum.role.leader_ended
+            if follows and quorum.may_campaign:  # an observer gives up a silent leader without a change of its role
                 node.fail(f"{what} in a pre-vote, although it has a leader", Guarantee.LEGAL_ELECTIONS)
             self._pre_votes.setdefault(data.replica_id, []).append(_voter(node))
         else:

@@ -56,7 +56,18 @@ class Follower:
         """Whether the last fetch was answered with an error."""
         self.leader_id = member.election.leader_id
         self.leader_ended = False
-        """Whether the leader's address has refused a connection. Then this voter grants pre-votes to others."""
+        """Whether the leader's address has refused a connection."""
+        self._heard_ms = member.runtime.now.monotonic_ms
+
+    @property
+    def has_leader(self) -> bool:
+        """Whether it takes its leader for alive. Otherwise it grants pre-votes.
+
+        An observer starts no election, but it gives up a silent leader, too. The last record of that leader may have made it a voter,
+        and then nobody can be elected without it.
+        """
+        silent = self._runtime.now.monotonic_ms - self._heard_ms >= self._member.timing.fetch_timeout_ms
+        return self.leader_id != NOBODY and not self.leader_ended and (self._member.may_campaign or not silent)
 
     def start(self, delay_ms: int | None = None) -> None:
         """Follow the leader or wait for one. A voter without a leader starts an election after `delay_ms`."""
@@ -79,6 +90,7 @@ class Follower:
 
     def _expect(self, delay_ms: int | None = None) -> None:
         """The leader has answered: restart the fetch timeout."""
+        self._heard_ms = self._runtime.now.monotonic_ms
         if self._timer is not None:
             self._timer.cancel()
         if self._member.may_campaign:

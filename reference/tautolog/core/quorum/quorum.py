@@ -357,7 +357,7 @@ class Quorum(Member):
                 self.runtime.reply(token, VoteResponse(ErrorCode.INVALID_REQUEST), Durable.NOTHING)
                 return
             self.learn_epoch(data.replica_epoch, NOBODY)
-        following = isinstance(self.role, Follower) and self.role.leader_id != NOBODY and not self.role.leader_ended
+        following = isinstance(self.role, Follower) and self.role.has_leader
         answer = answer_vote(self, body, gave_up=not following and not isinstance(self.role, Leader))
         granted = bool(answer.topics) and answer.topics[0].partitions[0].vote_granted
         promises = granted and not body.topics[0].partitions[0].pre_vote
