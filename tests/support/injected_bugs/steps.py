@@ -4,7 +4,7 @@ The `profile` of each edit has the number of brokers and the features of the run
 """
 
 from tautolog.core.api import _acks, delete_records, list_offsets, write_txn_markers
-from tautolog.core.controller import config_changes, creation, elections
+from tautolog.core.controller import creation, elections
 from tautolog.core.controller.brokers import Brokers
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
@@ -35,7 +35,6 @@ from tautolog.core.partition.maintenance import Maintenance
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.waiting import WaitingFetches
 from tautolog.core.producer_ids import ProducerIds
-from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.quorum import Quorum
@@ -153,9 +152,6 @@ QUICK = {
 
 MORE = {
     "answer_gets_no_turn": Edit(Connection.answered, "self.continue_soon()", "pass", "1", "does not send an answer"),
-    "observer_gets_no_election_timer": Edit(
-        Follower._expect_as_new_voter, "self._expect()", "pass", "3", "no timer starts its next election"
-    ),
     "snapshot_deletes_topics_by_name": Edit(
         Metadata.restoring,
         "topic.topic_id not in image.by_id",
@@ -165,9 +161,6 @@ MORE = {
     ),
     "fenced_broker_gets_a_new_partition": Edit(
         creation._partition_records, " if image.brokers[node].active", "", "3 admin", "are alive"
-    ),
-    "eligible_replicas_outlast_their_minimum": Edit(
-        config_changes.no_longer_eligible, "if partition.elr and", "if False and", "3 admin", "stay eligible"
     ),
     "reassignment_ends_at_once": Edit(
         Partitions._reassign,

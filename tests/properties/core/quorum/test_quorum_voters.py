@@ -199,3 +199,21 @@ def test_new_voter_gives_up_a_leader_that_is_lost_before_its_next_answer():
     world.run(10_000)
     world.cut.clear()
     assert world.run(30_000, lambda: world.leader() is not None)
+
+
+def test_node_with_a_new_disk_does_not_count_as_the_voter_that_it_was(monkeypatch):
+    """After a start, it does not know that the record with the disks is committed. The configured voters before it have no disks."""
+    world = QuorumWorld(0)
+    world.voters = [voter._replace(voter_directory_id=bytes(16)) for voter in world.voters]
+    for member in world.members.values():
+        member.start()
+    assert world.run(20_000, lambda: world.leader() is not None)
+    world.run(3000)
+    replaced, other, _ = world.members.values()
+    assert replaced.quorum.voters.complete
+    for member in world.members.values():
+        member.kill()
+    other.start()
+    monkeypatch.setattr("support.quorum_world.directory_id", lambda _: b"a replaced disk.")
+    replaced.start()  # with the log that it would have fetched
+    assert not world.run(20_000, lambda: replaced.quorum.leader_id == replaced.node_id)
