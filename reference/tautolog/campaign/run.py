@@ -160,7 +160,7 @@ class Run:
         self.world = World(choices)
         self.recorder = Recorder(lambda: self.world.now_ns)
         self.shared = SharedState(self.recorder, dict(sharing.TOPICS if profile.group_protocol == "share" else TOPICS))
-        self._share = ShareTrace(lambda: self.world.now_ns, make_broker)
+        self._share = ShareTrace(lambda: self.world.now_ns, make_broker, sharing.GROUP)
         make_broker = self._share.make_broker
         self._traces = Traces(lambda: self.world.now_ns, make_broker, next(iter(TOPICS))) if traced or models else None
         if self._traces is not None:

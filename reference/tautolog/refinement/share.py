@@ -128,9 +128,10 @@ class Term:
 
 
 class ShareTrace:
-    """The terms of all share-partitions of one run. Their groups begin at offset 0, and no records are deleted."""
+    """The terms of the share-partitions of one run, or `only` of one group. They begin at offset 0, and no records are deleted."""
 
-    def __init__(self, now_ns: Callable[[], int], make_broker: Callable[..., Any]) -> None:
+    def __init__(self, now_ns: Callable[[], int], make_broker: Callable[..., Any], only: str | None = None) -> None:
+        self._only = only
         self._now_ns = now_ns
         self._make_broker = make_broker
         self._terms: dict[Key, list[Term]] = {}
@@ -149,6 +150,8 @@ class ShareTrace:
 
         def observed(shared: SharePartition, state: Stored) -> Any:
             records = begin(shared, state)
+            if self._only not in {None, shared.key.group_id}:
+                return records
             terms = self._terms.setdefault(shared.key, [])
             terms.append(Term(broker.node_id, shared, state, records, self._now_ns))
             terms[-1].fences = self._fences[shared.key, state.leader_epoch]

@@ -74,18 +74,19 @@ _TOPICS: Final[dict[type[Message], str]] = {
 
 def succeeded(answer: Message) -> bool:
     """Whether an answer has error codes, and all of them are 0."""
-    codes = list(_error_codes(answer))
+    codes = list(error_codes(answer))
     return bool(codes) and not any(codes)
 
 
-def _error_codes(message: Message) -> Iterator[int]:
+def error_codes(message: Message) -> Iterator[int]:
+    """The error codes of an answer and of its parts."""
     for name in message.__slots__:
         value = getattr(message, name)
         if name.endswith("error_code"):
             yield value
         elif type(value) is list and value and isinstance(value[0], Message):
             for part in value:
-                yield from _error_codes(part)
+                yield from error_codes(part)
 
 
 def coordinator_log(node: Node, topic: str, name: str) -> Replica | None:

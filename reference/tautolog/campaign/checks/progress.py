@@ -122,7 +122,8 @@ class Progress(Rule):
         if clock.working_ms < clock.looked_ms + _EVERY_MS or (wake_ms is not None and wake_ms <= node.now_ms):
             return
         clock.looked_ms = clock.working_ms
-        if clock.disturbed or (clock.syncs and node.now_ms - clock.syncs[0][1] > _SLOW_SYNC_MS):
+        full = node.disk.capacity is not None  # a coordinator reports only the first write that fails
+        if full or clock.disturbed or (clock.syncs and node.now_ms - clock.syncs[0][1] > _SLOW_SYNC_MS):
             clock.disturbed, clock.due = False, {}
         self._check_requests(node)
         config = partial(self._longest, node)

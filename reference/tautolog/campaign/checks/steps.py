@@ -9,6 +9,8 @@ from tautolog.campaign.checks.appends import Appends, Checksums
 from tautolog.campaign.checks.cleanup import Compaction, Recovery, Retention
 from tautolog.campaign.checks.confirmations import CoordinatorAnswers, ProducedRecords
 from tautolog.campaign.checks.controller import Decisions
+from tautolog.campaign.checks.deliveries import Deliveries
+from tautolog.campaign.checks.fences import MemberFences, ProducerFences
 from tautolog.campaign.checks.groups import GroupRecords, Members
 from tautolog.campaign.checks.membership import Lifecycles, Roles
 from tautolog.campaign.checks.metadata import Publishing, VoterSets
@@ -19,6 +21,7 @@ from tautolog.campaign.checks.producers import Sequences
 from tautolog.campaign.checks.progress import Progress
 from tautolog.campaign.checks.quorum import ControllerAnswers, Elections, MetadataLog
 from tautolog.campaign.checks.reads import Fetches, Lookups, ShareFetches
+from tautolog.campaign.checks.rebalances import ClassicRebalances, HandOvers, Reconciliation
 from tautolog.campaign.checks.replication import Replication
 from tautolog.campaign.checks.transactions import Transactions
 from tautolog.campaign.swarm.features import Mix
@@ -42,6 +45,12 @@ RULES: Final = (
     GroupRecords,
     CommittedOffsets,
     OffsetExpiry,
+    MemberFences,
+    ProducerFences,
+    ClassicRebalances,
+    Reconciliation,
+    HandOvers,
+    Deliveries,
     Elections,
     MetadataLog,
     ControllerAnswers,

@@ -28,6 +28,8 @@ from tautolog.core.transactions.transaction import COMMITTED, DECIDED, State, Tr
 from tautolog.sim.guarantees import Guarantee
 
 _NEW_EPOCH_SINCE: Final = 5
+_OWN_EPOCHS: Final = 2
+"""The transaction version in which each transaction has its own epoch."""
 _IDLE: Final = (State.EMPTY, State.ONGOING, State.PREPARE_ABORT)
 _NEXT: Final = {
     None: (State.EMPTY,),
@@ -189,7 +191,8 @@ class Transactions(Rule):
     def _check_marker(self, replica: Replica, marker: Entry) -> None:
         batch, asked = marker.batch, replica.node.request
         if asked and isinstance(asked.body, WriteTxnMarkersRequest):
-            if asked.peer.listener != CONTROLLERS:
+            repeats = any(one.transaction_version >= _OWN_EPOCHS for one in asked.body.markers)
+            if asked.peer.listener != CONTROLLERS and not repeats:
                 return  # an operator ends a transaction
         else:
             self._is_decided(replica.node, batch.producer_id, durable=True)

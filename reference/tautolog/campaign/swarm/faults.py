@@ -182,7 +182,7 @@ class _Drawing:
         ]
         scenes = self._subset(alone + together * (len(self._brokers) > 1), 350_000)
         focused: dict[Focus, list[Scene]] = {
-            Focus.GROUPS: [self._client_trouble, self._late_request, self._at_a_moment],
+            Focus.GROUPS: [self._client_trouble, self._late_request, self._at_a_moment, self._refused_writes],
             Focus.REPLICATION: [
                 self._divergence, self._two_failovers, self._flapping, self._last_replica, self._late_proposal, self._split,
             ],
@@ -344,6 +344,10 @@ class _Drawing:
     def _disk_trouble(self, at_ms: int) -> Iterator[Fault]:
         for kind in self._subset(self._disk):
             yield self._fault(self._trigger(at_ms), kind, self._stream.pick([self._broker(), "@brokers"]))
+
+    def _refused_writes(self, at_ms: int) -> Iterator[Fault]:
+        """No coordinator can write for so long that sessions, locks and transactions time out meanwhile."""
+        yield Fault(at_ms, "disk-full", ("@brokers",), self._stream.between(self._timeout_ms, 3 * self._timeout_ms))
 
     def _late_request(self, at_ms: int) -> Iterator[Fault]:
         """A request or its answer waits on its connection. Its sender gives up and goes on, and then it arrives."""

@@ -12,7 +12,7 @@ from typing import Final
 from unittest.mock import patch
 
 from tautolog.campaign import sharing
-from tautolog.campaign.swarm.features import Feature, Mix
+from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.operators import logins
 from tautolog.core import api
 from tautolog.core.partition.fetches import BY_RACK
@@ -51,7 +51,7 @@ def _draw(choices: Choices, values: Values) -> dict[str, str]:
 def broker_settings(choices: Choices, mix: Mix) -> dict[str, str]:
     """Draw the configs that all brokers have."""
     values = {**_cluster(mix), **_logs(mix), **_groups(mix), **_transactions(mix)}
-    if Feature.SHARE_GROUP in mix or Feature.ADMIN in mix:
+    if Feature.SHARE_GROUP in mix or Feature.ADMIN in mix or mix.focus is Focus.GROUPS:
         values |= _share_groups(mix)
     if Feature.ADMIN in mix:
         values["group.streams.topology.description.plugin.class"] = [

@@ -1,11 +1,11 @@
 """A client that runs a script: a generator that yields requests and pauses, and receives the outcome of each request.
 
-A script sends one request at a time, in the version and to the broker that it chooses. Nothing is repeated for it.
+A script sends each request in the version and to the broker that it chooses. Nothing is repeated for it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from tautolog.core.messages import api_keys
@@ -15,12 +15,16 @@ from tautolog.sim.clients.link import ClientNode, Destination, Outcome
 
 
 class Ask(NamedTuple):
-    """A request. With a `client_id`, it has a connection of its own, which is closed afterwards."""
+    """A request. With a `client_id`, it has a connection of its own, which is closed afterwards.
+
+    With `then`, the script goes on at once, and `then` gets the outcome. Such a request uses a connection on which no other one waits.
+    """
 
     to: Destination
     body: Message
     version: int
     client_id: str | None = None
+    then: Callable[[Outcome], None] | None = None
 
 
 T = TypeVar("T")
@@ -41,6 +45,7 @@ class ScriptClient(ClientNode):
         self.done = False
         self._script = script
         self._own_id = client_id
+        self._busy_lanes: list[int] = []
 
     @property
     def client(self) -> ScriptClient:
@@ -58,8 +63,23 @@ class ScriptClient(ClientNode):
             return
         if isinstance(wish, int):
             self.after(wish, lambda: self._resume(None))
-        else:
+        elif wish.then is None:
             self._ask(wish)
+        else:
+            self._post(wish, wish.then)
+            self._resume(None)
+
+    def _post(self, ask: Ask, then: Callable[[Outcome], None]) -> None:
+        lane = next(number for number in range(len(self._busy_lanes) + 1) if number not in self._busy_lanes)
+        self._busy_lanes.append(lane)
+
+        def finish(outcome: Outcome) -> None:
+            self._busy_lanes.remove(lane)
+            then(outcome)
+
+        self.client_id = self._own_id
+        to = ask.to._replace(lane=f"posted-{lane}")
+        self.call(to, key_of(type(ask.body)), lambda _: ask.body, finish, highest=ask.version)
 
     def _ask(self, ask: Ask) -> None:
         to = ask.to if ask.client_id is None else ask.to._replace(lane="once")

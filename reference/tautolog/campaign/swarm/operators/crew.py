@@ -10,6 +10,7 @@ from tautolog.campaign.participants import Participants
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.operators import logins, security
 from tautolog.campaign.swarm.operators.configs import Configs, Tuning
+from tautolog.campaign.swarm.operators.crowd import Crowd
 from tautolog.campaign.swarm.operators.features import Features
 from tautolog.campaign.swarm.operators.inspection import Inspection
 from tautolog.campaign.swarm.operators.members import Members
@@ -18,9 +19,12 @@ from tautolog.campaign.swarm.operators.offsets import Offsets, ShareOffsets
 from tautolog.campaign.swarm.operators.operator import Asker, Operator, Scene
 from tautolog.campaign.swarm.operators.records import Records
 from tautolog.campaign.swarm.operators.rivals import OtherRival, Rival
+from tautolog.campaign.swarm.operators.sharers import Sharers
 from tautolog.campaign.swarm.operators.stragglers import Stragglers
 from tautolog.campaign.swarm.operators.topics import Topics
 from tautolog.campaign.swarm.operators.transactions import Transactions
+from tautolog.campaign.swarm.operators.transactors import Transactors
+from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.sim.clients.logins import Login
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.clients.scripts import Script, ScriptClient
@@ -35,6 +39,9 @@ KINDS: Final[tuple[tuple[type[Operator], Feature, int, int], ...]] = (
     (ShareOffsets, Feature.ADMIN, 150_000, 10),
     (Members, Feature.ADMIN, 400_000, 30),
     (Transactions, Feature.ADMIN, 150_000, 6),
+    (Crowd, Feature.ADMIN, 200_000, 700),
+    (Transactors, Feature.ADMIN, 150_000, 400),
+    (Sharers, Feature.ADMIN, 120_000, 300),
     (Configs, Feature.ADMIN, 200_000, 10),
     (Tuning, Feature.ADMIN, 600_000, 5),
     (Features, Feature.ADMIN, 60_000, 4),
@@ -101,6 +108,7 @@ class Crew:
             odds = _OF_QUORUM.get(kind, 0) if self._mix.focus is Focus.QUORUM else per_million * likelier
             has_rival = kind is OtherRival and any(type(one) is Rival for one in self._operators)
             chosen = feature in self._mix and (own.happens(odds) or has_rival)
+            chosen = chosen or kind.focus is self._mix.focus
             if chosen and (participants.wanted is None or host in participants.wanted):
                 self._operators.append(kind(self._scene, own))
                 script = partial(self._work, self._operators[-1], steps)
@@ -116,6 +124,8 @@ class Crew:
 
     def _work(self, operator: Operator, steps: int) -> Script[None]:
         pause_ms = 1000 * self._mix.seconds // steps
+        if isinstance(operator, Zombies):  # they send many requests, and each replica adds to the cost of one
+            pause_ms *= self._mix.replicas
         while not self._participants.shared.quiet:
             yield from operator.step()
             yield operator.stream.pick([0, operator.stream.below(4 * pause_ms)])

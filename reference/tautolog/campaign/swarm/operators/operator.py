@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
+from tautolog.campaign.swarm.features import Focus
 from tautolog.core import api
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
@@ -131,12 +132,15 @@ class Asker:
         *,
         login: Login | None = None,
         client_id: str | None = None,
+        then: Callable[[Any], None] | None = None,
     ) -> Script[Any]:
-        """Send a request in any version from `since` to `until`. Return its answer, or a `Failure`."""
+        """Send a request in any version from `since` to `until`. Return its answer or a `Failure`, unless `then` gets it."""
         version = self.version(type(body), since, until)
         self._last = broker, body, version
         return (
-            yield Ask(Destination(self.scene.brokers[broker - 1].host, PORT, login=login), body, version, client_id)
+            yield Ask(
+                Destination(self.scene.brokers[broker - 1].host, PORT, login=login), body, version, client_id, then
+            )
         )
 
     def ask_as_node(self, broker: int, body: Message, version: int) -> Script[Any]:
@@ -191,6 +195,8 @@ class Operator(Asker, ABC):
     """One kind of operator."""
 
     name: ClassVar[str]
+    focus: ClassVar[Focus | None] = None
+    """Each seed with this focus has the operator, also without its feature."""
 
     @abstractmethod
     def step(self) -> Script[None]:

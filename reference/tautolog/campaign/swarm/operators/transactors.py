@@ -1,0 +1,174 @@
+"""Plays two transactional producers that write one partition and commit offsets of one group, in any order.
+
+Meanwhile the same offsets are committed without a transaction, deleted and fetched. The producers are replaced, recover from errors, fall
+silent in a transaction, and use their earlier epochs. A marker comes a second time.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import attrs
+
+from tautolog.campaign.swarm.operators.offsets import fetch_offsets
+from tautolog.campaign.swarm.operators.operator import Scene, error_of
+from tautolog.campaign.swarm.operators.zombies import Zombies
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import offset_commit as plain
+from tautolog.core.messages import offset_delete as deleting
+from tautolog.core.messages import txn_offset_commit as committing
+from tautolog.core.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
+from tautolog.core.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
+from tautolog.core.messages.delete_groups import DeleteGroupsRequest
+from tautolog.core.messages.end_txn import EndTxnRequest
+from tautolog.core.messages.init_producer_id import InitProducerIdRequest
+from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.core.messages.write_txn_markers import WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest
+from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
+from tautolog.core.records.record import build
+from tautolog.sim.choices import Stream
+from tautolog.sim.clients.scripts import Script
+
+_NOBODY: Final = (-1, -1)
+_FENCED: Final = (ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.INVALID_PRODUCER_ID_MAPPING)
+
+
+@attrs.define
+class _Producer:
+    """With `new_epochs`, it uses the requests of transaction version 2."""
+
+    name: str
+    new_epochs: bool
+    identity: tuple[int, int] = _NOBODY
+    earlier: tuple[int, int] = _NOBODY
+    sequence: int = 0
+    commits: bool | None = None
+    """How the transaction before this epoch has ended, if its end has raised the epoch."""
+
+    def becomes(self, answer: Any, *, commits: bool | None = None) -> None:
+        self.earlier, self.identity = self.identity, (answer.producer_id, answer.producer_epoch)
+        self.sequence, self.commits = 0, commits
+
+
+class Transactors(Zombies):
+    """Its name is also that of its topic and its group."""
+
+    name = "transactors"
+
+    def __init__(self, scene: Scene, stream: Stream) -> None:
+        super().__init__(scene, stream)
+        self._producers = [_Producer(f"{self.name}-{one}", stream.happens(600_000)) for one in (1, 2)]
+        self._offset = 0
+        self._timestamp = 0
+        """All records have the same, because a sequence number may be used twice."""
+
+    def step(self) -> Script[None]:
+        """Let one producer act, or one that it has replaced."""
+        stream = self.stream
+        producer = stream.pick(self._producers)
+        topic = yield from self.own_topic()
+        broker = yield from self.locate(producer.name, TRANSACTIONS_TOPIC)
+        of_group = yield from self.locate(self.name)
+        if topic is None or broker is None or of_group is None:
+            return
+        if producer.earlier != _NOBODY and stream.happens(200_000):
+            producer = _Producer(producer.name, producer.new_epochs, producer.earlier)
+        roll = stream.below(100)
+        if roll < 5 or producer.identity == _NOBODY:
+            yield from self._init(broker, producer)
+        elif roll < 14:
+            yield from self.repeat()
+        elif roll < 38:
+            yield from self._produce(broker, topic.partitions[0].leader, producer)
+        elif roll < 60:
+            yield from self._commit(broker, of_group, producer)
+        elif roll < 78:
+            yield from self._end(broker, producer)
+            yield from self._mark_again(topic.partitions[0].leader, producer)
+        elif roll < 92:
+            yield from self._interfere(of_group)
+        else:
+            yield from self._race(of_group)
+        if roll >= 38 and stream.below(2):
+            yield from fetch_offsets(self, of_group, self.name, self.name, stable=stream.happens(400_000))
+
+    def _act(self, producer: _Producer, broker: int, body: Any, since: int = 0, until: int = 99) -> Script[Any]:
+        """Return the answer, or None after an error. A fenced producer gets a successor."""
+        answer = yield from self.send(broker, body, since, until)
+        if error_of(answer) in _FENCED and self.stream.happens(700_000):
+            producer.earlier, producer.identity = producer.identity, _NOBODY
+        return None if error_of(answer) else answer
+
+    def _init(self, broker: int, producer: _Producer) -> Script[None]:
+        known_as = self.stream.pick([_NOBODY, producer.identity, producer.identity, producer.earlier])
+        body = InitProducerIdRequest(producer.name, self.stream.pick([1500, 1500, 200]), *known_as)
+        if answer := (yield from self._act(producer, broker, body, 3)):
+            producer.becomes(answer)
+
+    def _produce(self, broker: int, leader: int, producer: _Producer) -> Script[None]:
+        producer_id, epoch = producer.identity
+        if not producer.new_epochs and self.stream.happens(850_000):
+            topics = [AddPartitionsToTxnTopic(self.name, [0])]
+            yield from self._act(
+                producer, broker, AddPartitionsToTxnRequest([], producer.name, producer_id, epoch, topics), 0, 3
+            )
+        if not self._timestamp and (node := self.scene.node(leader)) is not None:
+            self._timestamp = node.now.wall_ms
+        batch = build(
+            [(b"key", b"value")],
+            timestamp=self._timestamp,
+            producer_id=producer_id,
+            producer_epoch=epoch,
+            base_sequence=producer.sequence,
+            transactional=True,
+        )
+        data = TopicProduceData(self.name, partition_data=[PartitionProduceData(0, bytes(batch))])
+        versions = (12, 12) if producer.new_epochs else (3, 11)
+        if (yield from self._act(producer, leader, ProduceRequest(producer.name, -1, 1000, [data]), *versions)):
+            producer.sequence += 1
+            yield from self._mark_again(leader, producer)
+
+    def _mark_again(self, leader: int, producer: _Producer) -> Script[None]:
+        """Sometimes repeat the marker of the last transaction, as its coordinator does after a lost answer."""
+        if producer.commits is not None and self.stream.happens(300_000):
+            marked = [WritableTxnMarkerTopic(self.name, [0])]
+            marker = WritableTxnMarker(*producer.identity, producer.commits, marked, -1, 2)
+            yield from self.ask(leader, WriteTxnMarkersRequest([marker]), 2)
+
+    def _commit(self, broker: int, of_group: int, producer: _Producer) -> Script[None]:
+        if not producer.new_epochs and self.stream.happens(850_000):
+            yield from self._act(producer, broker, AddOffsetsToTxnRequest(producer.name, *producer.identity, self.name))
+        self._offset += 1
+        parts = [committing.TxnOffsetCommitRequestPartition(0, self._offset)]
+        topics = [committing.TxnOffsetCommitRequestTopic(self.name, partitions=parts)]
+        body = committing.TxnOffsetCommitRequest(producer.name, self.name, *producer.identity, topics=topics)
+        yield from self._act(producer, of_group, body, *((5, 5) if producer.new_epochs else (0, 4)))
+
+    def _end(self, broker: int, producer: _Producer) -> Script[None]:
+        commits = self.stream.happens(650_000)
+        body = EndTxnRequest(producer.name, *producer.identity, commits)
+        answer = yield from self._act(producer, broker, body, *((5, 5) if producer.new_epochs else (0, 4)))
+        if answer and producer.new_epochs:
+            producer.becomes(answer, commits=commits if answer.producer_id == body.producer_id else None)
+
+    def _race(self, of_group: int) -> Script[None]:
+        """Both producers commit the same offset. The transaction with the later one ends first."""
+        begun = []
+        for producer in self._producers:
+            broker = yield from self.locate(producer.name, TRANSACTIONS_TOPIC)
+            if broker is not None and producer.identity != _NOBODY:
+                yield from self._commit(broker, of_group, producer)
+                begun.append((broker, producer))
+        for broker, producer in reversed(begun):
+            yield from self._end(broker, producer)
+        yield 10  # for the markers
+
+    def _interfere(self, of_group: int) -> Script[None]:
+        self._offset += 1
+        parts = [plain.OffsetCommitRequestPartition(0, self._offset)]
+        commit = plain.OffsetCommitRequest(
+            self.name, topics=[plain.OffsetCommitRequestTopic(self.name, partitions=parts)]
+        )
+        deleted = [deleting.OffsetDeleteRequestTopic(self.name, [deleting.OffsetDeleteRequestPartition(0)])]
+        deletions = deleting.OffsetDeleteRequest(self.name, deleted), DeleteGroupsRequest([self.name])
+        yield from self.send(of_group, self.stream.pick([commit, commit, commit, *deletions]), until=9)
