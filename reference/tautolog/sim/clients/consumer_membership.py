@@ -44,6 +44,8 @@ class ConsumerMembership(Membership):
     _complete = True
     """Whether the next heartbeat must contain all fields, because the broker may not know them."""
     _unanswered = False
+    _told: list[str] | None = None
+    """The subscription in the last heartbeat with all fields."""
 
     @property
     def cooperative(self) -> bool:
@@ -95,6 +97,8 @@ class ConsumerMembership(Membership):
     def _send(self) -> None:
         """Send a heartbeat now. Answers to earlier ones are ignored, so this one asks again for their assignment."""
         self._complete |= self._unanswered
+        if self._complete:
+            self._told = self.topics
         self._unanswered = True
         self._epoch += 1
         epoch = self._epoch
@@ -148,7 +152,7 @@ class ConsumerMembership(Membership):
             self._refused(outcome.error_code)
         else:
             self.phase = Phase.STABLE
-            self._complete = False
+            self._complete = self._told != self.topics  # the subscription may have changed meanwhile
             self._attempt = 0
             self.generation = self.assigned_generation = outcome.member_epoch
             self._given = self._assignment(outcome) or self._given
