@@ -37,6 +37,7 @@ DESCRIBED = {
 }
 IGNORED = {
     *("Quorum._addresses", "Quorum._attempts", "Quorum._configured", "Quorum._failures", "Quorum.timing"),
+    "Follower._heard_ms",  # only an observer uses it
     *("Election.attempt", "Leader._began", "Leader._granted", "MetadataLog.unsnapshotted_bytes"),
 }
 
