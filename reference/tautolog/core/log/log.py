@@ -68,7 +68,7 @@ class Log:
 
     `when_durable(action)` runs the action in a later step, when all data that was written until now is durable. The
     logs of a node share `work`. Each method that uses the disk may raise `StorageError`. The log is then as it was
-    before the call.
+    before the call, except that a truncation may have removed its last segments.
     """
 
     def __init__(
@@ -428,26 +428,41 @@ class Log:
         segment, position, end = self._reader.find_end(offset, self.start_offset)
         producers = self._producers_at(end)
         self._reader.forget()
-        self.epochs.truncate_from_end(end)
-        self.producers = producers
         kept = self._segments.index(segment) + 1 if end > self.start_offset else 0  # an empty log has no segments
-        while len(self._segments) > kept:
-            self._segments[-1].remove()
-            dropped = self._segments.pop()
-            self._bases.pop()
-            self._active = self._segments[-1] if self._segments else None
-            self.size_bytes -= dropped.size
-            self.end_offset = max(dropped.base_offset, self.start_offset)
-        if kept:
-            self._storage.truncate(segment.log_path, position)
-            self.size_bytes -= segment.size - position
-            self.end_offset = end
-            segment.cut(position, end)
-        self.high_watermark = min(self.high_watermark, end)
-        self._cleaned_to = min(self._cleaned_to, end)
+        before = self.end_offset
+        try:
+            while len(self._segments) > kept:
+                self._segments[-1].remove()
+                dropped = self._segments.pop()
+                self._bases.pop()
+                self._active = self._segments[-1] if self._segments else None
+                self.size_bytes -= dropped.size
+                self.end_offset = max(dropped.base_offset, self.start_offset)
+            if kept:
+                self._storage.truncate(segment.log_path, position)
+                self.size_bytes -= segment.size - position
+                self.end_offset = end
+                segment.cut(position, end)
+        finally:
+            if self.end_offset < before:
+                self._shortened(end, producers)
         if not kept and self.recovery_point < end:  # a recovery would need batches of the removed segments
             self._write_checkpoint(self._scanning_from(end, lambda: producers))
         self._snapshots.remove_old(self.end_offset, self._written.snapshot)
+
+    def _shortened(self, planned_end: int, producers: ProducerStates) -> None:
+        """Forget the batches after the end. `producers` are the states at `planned_end`, but the disk may have stopped the truncation.
+
+        The batches that stay must keep their epochs, because the next fetch compares the logs by them.
+        """
+        end = self.end_offset
+        self.epochs.truncate_from_end(end)
+        self.high_watermark = min(self.high_watermark, end)
+        self._cleaned_to = min(self._cleaned_to, end)
+        self.producers = producers
+        if end > planned_end:
+            self.producers = finish(replay_producers(self._storage, self.folder, self._segments, end, self._written))
+            self._snapshots.remove_old(end, self._written.snapshot)
 
     def _scanning_from(self, base: int, states: Callable[[], ProducerStates]) -> Checkpoint:
         """Return a checkpoint that needs no segment below `base`, and save the `states` of the producers there (KIP-360).

@@ -390,3 +390,17 @@ def test_log_without_checkpoint_and_first_segment_is_not_used():
     tried.disk.remove(tried.path(0))
     tried.reopen()
     assert (tried.log.start_offset, tried.log.end_offset) == (0, 0)
+
+
+@pytest.mark.parametrize(("operation", "after"), [("truncate", 0), ("remove", 0), ("remove", 1)])
+def test_failed_truncation_keeps_the_epochs_and_producers_of_the_remaining_batches(operation, after):
+    """The follower names the epoch of its last batch. With an older one, the leader could take a diverging batch for its own."""
+    tried = TryLog(segment_bytes=400)
+    for number in range(6):
+        tried.append(b"v" * 100, epoch=number, producer_id=7, producer_epoch=0, base_sequence=number)
+    tried.disk.fail(operation, after=after)
+    with pytest.raises(StorageError):
+        tried.truncate(1)
+    last = tried.log.end_offset - 1
+    assert last > 0
+    assert (tried.log.epochs.epoch_at(last), tried.log.producers.producers[7].last_sequence) == (last, last)
