@@ -59,6 +59,7 @@ class Segment:
     """
 
     __slots__ = (
+        "_files_in_doubt",
         "_first_timestamp",
         "_has_files",
         "_indexed",
@@ -99,6 +100,7 @@ class Segment:
         self._indexed = self._times_checked = True
         self._loaded = True
         self._has_files = False  # whether `save` has created both index files
+        self._files_in_doubt = False  # whether a disk error may have stopped a change of the index files
         self._last_indexed = 0  # the position of the last batch with an index entry
         self._first_timestamp: int | None = None
         self._max_timestamp = -1
@@ -167,6 +169,7 @@ class Segment:
 
     def remove(self) -> None:
         """Delete all files. The batches are deleted last, because recovery deletes indexes without batches."""
+        self._files_in_doubt = True
         for suffix in (INDEX, TIMEINDEX, LOG):
             self._storage.remove(self.path(suffix))
         if self.log_path != self.path(LOG):  # a rewritten segment without its final name
@@ -176,12 +179,24 @@ class Segment:
 
     def save(self) -> None:
         """Append the new entries to the index files. A complete segment has both files, even if they are empty."""
+        if self._files_in_doubt and self._loaded:
+            self._fit_files()
         for suffix, index in ((INDEX, self.index), (TIMEINDEX, self.times)):
             content = index.unwritten()
             if content or (self.complete and index.written == 0 and not self._has_files):
                 self._storage.append(self.path(suffix), content)
                 index.written = len(index)
         self._has_files = self.complete
+
+    def _fit_files(self) -> None:
+        """Let each index file end with the entries that count as written. A file that lacks some is written again."""
+        for suffix, index, entry in ((INDEX, self.index, OFFSET_ENTRY), (TIMEINDEX, self.times, TIME_ENTRY)):
+            size = self._storage.size(self.path(suffix))
+            if size < index.written * entry:
+                index.written, self._has_files = 0, False
+            if size > index.written * entry:
+                self._storage.truncate(self.path(suffix), index.written * entry)
+        self._files_in_doubt = False
 
     def write_indexes(self) -> None:
         """Write new index files. There must be no old ones."""
@@ -346,7 +361,7 @@ class Segment:
     def cut(self, position: int, offset: int) -> None:
         """Update the segment after its file was truncated to `position`. The next offset is `offset`."""
         self.load()
-        self.complete = False
+        self.complete, self._files_in_doubt = False, True
         self.size = position
         self.index.cut(position)
         tip = self.index.around(MAX_RELATIVE_OFFSET)[2]
@@ -358,9 +373,4 @@ class Segment:
             mend(chunk, batch)
             if batch.max_timestamp > self._max_timestamp:
                 self._max_timestamp, self._max_offset = batch.max_timestamp, batch.last_offset
-        for suffix, length in (
-            (INDEX, self.index.written * OFFSET_ENTRY),
-            (TIMEINDEX, self.times.written * TIME_ENTRY),
-        ):
-            if self._storage.size(self.path(suffix)) > length:
-                self._storage.truncate(self.path(suffix), length)
+        self._fit_files()

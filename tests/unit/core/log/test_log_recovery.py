@@ -404,3 +404,25 @@ def test_failed_truncation_keeps_the_epochs_and_producers_of_the_remaining_batch
     last = tried.log.end_offset - 1
     assert last > 0
     assert (tried.log.epochs.epoch_at(last), tried.log.producers.producers[7].last_sequence) == (last, last)
+
+
+@pytest.mark.parametrize(("operation", "after"), [("truncate", 1), ("truncate", 2), ("remove", 1), ("remove", 2)])
+def test_checkpoint_repairs_the_index_files_after_a_failed_truncation(operation, after):
+    def indexes():
+        return [(segment.load(), len(segment.index), segment.times.entries) for segment in tried.log.segments]
+
+    tried = TryLog(segment_bytes=1200, index_interval_bytes=0)
+    for number in range(12):
+        tried.append(b"v" * 100, timestamp=1000 + number)
+    tried.log.checkpoint()
+    tried.settle()
+    tried.disk.fail(operation, after=after)
+    with pytest.raises(StorageError):
+        tried.truncate(2)
+    tried.disk.heal()
+    for number in range(12):
+        tried.append(b"w" * 30, timestamp=5000 + number, epoch=1)
+    known = indexes()
+    tried.close()
+    tried.reopen()
+    assert (indexes(), tried.reports) == (known, [])

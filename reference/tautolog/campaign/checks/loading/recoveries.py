@@ -84,6 +84,7 @@ _RULES: Final = Rules(
         Segment: (
             *("_storage", "interval", "created_ms", "modified_ms"),  # from the broker that opens it
             *("_loaded", "_indexed", "_times_checked", "_has_files"),  # what was read or written until now
+            "_files_in_doubt",  # a recovery checks the files itself
         ),
         OffsetIndex: ("written",),
         TimeIndex: ("written",),
