@@ -460,6 +460,7 @@ class Log:
         self.high_watermark = min(self.high_watermark, end)
         self._cleaned_to = min(self._cleaned_to, end)
         self.producers = producers
+        producers.changed |= self._snapshots.newest >= 0  # also if all producers have expired since that snapshot
         if end > planned_end:
             self.producers = finish(replay_producers(self._storage, self.folder, self._segments, end, self._written))
             self._snapshots.remove_old(end, self._written.snapshot)

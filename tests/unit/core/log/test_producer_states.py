@@ -282,3 +282,16 @@ def test_snapshot_of_the_checkpoint_outlives_later_ones_of_uncommitted_records()
     tried.truncate(3)
     assert tried.reopen().producers.producers[7].last_sequence == 2
     assert tried.reports == [], "the recovery finds the snapshot that its checkpoint names"
+
+
+def test_checkpoint_names_no_truncated_snapshot_after_all_producers_have_expired():
+    tried = TryLog()
+    tried.append(b"committed")
+    tried.append(b"diverging", producer_id=7, producer_epoch=0, base_sequence=0)
+    tried.log.checkpoint()
+    tried.settle()
+    tried.log.producers.expire(10**9, 1)
+    tried.truncate(1)
+    tried.checkpoint()
+    tried.reopen()
+    assert tried.reports == []
