@@ -17,6 +17,7 @@ from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import LEFT_FOR_A_MOMENT
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.journal import Journal
+from tautolog.core.messages._base import Message
 from tautolog.core.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from tautolog.core.messages.add_partitions_to_txn import AddPartitionsToTxnRequest
 from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
@@ -51,7 +52,7 @@ _JUDGED: Final = frozenset().union(
     _ACCEPTED, _UNKNOWN, _REJOIN, _OLD_GENERATION, _OLD_EPOCH, _STALE, _REPLACED, _UNRELEASED, _FENCED, _OTHER_ID, _WRONG_STATE
 )  # fmt: skip
 """Other errors come from faults, permissions or invalid fields."""
-HEARTBEATS: Final = {
+HEARTBEATS: Final[dict[type[Message], str]] = {
     ConsumerGroupHeartbeatRequest: "consumer",
     ShareGroupHeartbeatRequest: "share",
     StreamsGroupHeartbeatRequest: "streams",
