@@ -224,20 +224,29 @@ class Recovery:
             self._states_from = 2**63  # build all states when the end of the log is known
 
     def _read_epochs(self, names: list[str], below: list[Segment]) -> Work:
-        """Read the epochs below the start of the scan from their file, or from the batches if it is missing."""
+        """Read the epochs below the start of the scan from their file, and those that it lacks from the batches."""
         point = self.end_offset
+        stored: list[tuple[int, int]] = []
         if EPOCHS_FILE in names:
             if self.epochs.load(self._read(EPOCHS_FILE)):
-                self.epochs.truncate_from_end(point)
-                return
-            self._report("warning", f"{self._folder}/{EPOCHS_FILE} is damaged: epochs are read from the log")
-        if point <= self.start_offset:
-            return
-        for segment in below:
-            for _, batch, _ in segment.walk(self.start_offset):
-                if batch.base_offset < point and batch.leader_epoch > self.epochs.latest:
+                stored = self.epochs.entries
+                if not stored or stored[0][1] <= self.start_offset:
+                    self.epochs.truncate_from_end(point)
+                    return
+                self.epochs.clear()  # a power cut has undone a deletion, but has kept the file without its epochs
+            else:
+                self._report("warning", f"{self._folder}/{EPOCHS_FILE} is damaged: epochs are read from the log")
+        until = min(point, stored[0][1]) if stored else point
+        for segment in below if until > self.start_offset else ():
+            for _, batch, _ in segment.walk(self.start_offset) if segment.base_offset < until else ():
+                if batch.base_offset >= until:
+                    break
+                if batch.leader_epoch > self.epochs.latest:
                     self.epochs.assign(batch.leader_epoch, batch.base_offset)
                 yield RECORD + bytes_cost(batch.size)
+        for epoch, start in stored:
+            if start < point:
+                self.epochs.assign(epoch, start)
 
     def _keep_snapshots(self, offsets: list[int]) -> None:
         """Delete producer snapshots above the end of the log."""

@@ -426,3 +426,15 @@ def test_checkpoint_repairs_the_index_files_after_a_failed_truncation(operation,
     tried.close()
     tried.reopen()
     assert (indexes(), tried.reports) == (known, [])
+
+
+def test_records_get_their_epochs_back_if_a_power_cut_undoes_their_deletion():
+    tried = TryLog()
+    for epoch in (1, 1, 2, 3, 3):
+        tried.append(b"v", epoch=epoch)
+    tried.checkpoint()
+    path = tried.path(0).rpartition("/")[0] + "/log-checkpoint"
+    before = tried.content(path)
+    tried.log.delete_before(4)
+    tried.disk.replace(path, before)  # only the new file of the epochs has reached the disk
+    assert tried.reopen().epochs.entries == [(1, 0), (2, 2), (3, 3)]
