@@ -8,6 +8,7 @@ from tautolog.core.groups.classic.joining import Joining
 from tautolog.core.groups.classic.membership import Membership
 from tautolog.core.groups.classic.rebalances import Rebalances
 from tautolog.core.groups.consumer.classic_members import ClassicMembers
+from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.exclusive_steps import ExclusiveSteps
 from tautolog.core.groups.heartbeat_steps import HeartbeatSteps
@@ -102,6 +103,9 @@ MORE = {
     ),
     "commit_does_not_replace_an_open_offset": Edit(
         Offsets.commit, "self._replace(key for key, _ in offsets)", "pass", "transactors", "offset"
+    ),
+    "open_offsets_stay_after_a_move": Edit(
+        GroupCoordinator._unload, "yield from self.offsets.open.unload(index)", "pass", "transactors", "keeps a state"
     ),
     "older_transaction_wins": Edit(OpenOffsets.end, "self.replace(key, log_offset)", "pass", "transactors", "offset"),
     "repeated_end_is_fenced": Edit(

@@ -27,6 +27,7 @@ from tautolog.core.messages.streams_group_heartbeat import StreamsGroupHeartbeat
 from tautolog.core.messages.sync_group import SyncGroupRequest
 from tautolog.core.partitioned import partition_of
 from tautolog.core.ports import Instant
+from tautolog.core.services import Services
 from tautolog.core.share.batches import name_of
 from tautolog.sim.guarantees import Guarantee
 
@@ -275,15 +276,16 @@ class HandOvers(Rule):
 
     def look(self, node: Node) -> None:
         """A hand-over takes some slices."""
-        broker = node.broker
-        if broker.slices.busy:
-            return
-        open_offsets = (key.group_id for key in broker.groups.offsets.open._holders)
-        for journal, names in (
-            (broker.groups.journal, [*broker.groups.groups, *open_offsets]),
-            (broker.transactions.journal, list(broker.transactions.transactions)),
-            (broker.share_coordinator.journal, [name_of(*key) for key in broker.share_coordinator._states]),
-        ):
-            for name in names:
-                if partition_of(name, journal.partitions()) not in journal.epochs:
-                    node.fail(f"it keeps a state of {name}, but is not its coordinator any more", Guarantee.RESTORED)
+        for name in () if node.broker.slices.busy else foreign_states(node.broker):
+            node.fail(f"it keeps a state of {name}, but is not its coordinator any more", Guarantee.RESTORED)
+
+
+def foreign_states(broker: Services) -> Iterator[str]:
+    """The groups, transactional ids and share-partitions that a broker has in memory, but does not coordinate."""
+    open_offsets = (key.group_id for key in broker.groups.offsets.open._holders)
+    for journal, names in (
+        (broker.groups.journal, [*broker.groups.groups, *open_offsets]),
+        (broker.transactions.journal, list(broker.transactions.transactions)),
+        (broker.share_coordinator.journal, [name_of(*key) for key in broker.share_coordinator._states]),
+    ):
+        yield from (name for name in names if partition_of(name, journal.partitions()) not in journal.epochs)

@@ -19,6 +19,7 @@ from tautolog.campaign.checks.loading import timers
 from tautolog.campaign.checks.loading.comparison import Comparison, Rules
 from tautolog.campaign.checks.loading.sampling import Candidate, Sampler
 from tautolog.campaign.checks.loading.twin import errors, loading, raise_contained, twin_of
+from tautolog.campaign.checks.rebalances import foreign_states
 from tautolog.core.backlog import Backlog
 from tautolog.core.broker import Broker
 from tautolog.core.channel import BrokerChannel
@@ -247,6 +248,7 @@ class CoordinatorsLoad(Check):
             raise BrokenInvariant(
                 broker.node_id, found.text(kind.name, "after a load from the log"), Guarantee.RESTORED
             )
+        _hand_over(twin, kind, changes)
         return cost
 
     def _fill(self, broker: Broker, disk: SimDisk, journal: Journal, index: int, replay: Replay) -> int:
@@ -267,6 +269,18 @@ class CoordinatorsLoad(Check):
             known.segment, known.position = segment, segment.size
         replay.latest, replay.offsets, replay.open = known.replay.latest, known.replay.offsets, known.replay.open
         return cost + 60 * len(replay.latest)
+
+
+def _hand_over(twin: Services, kind: _Kind, changes: Changes) -> None:
+    """The twin loses its partitions. A live coordinator seldom does so without a restart, and never on one broker."""
+    groups = twin.groups.groups.values()
+    if any(isinstance(group, ClassicGroup) and group.state is GroupState.DEAD for group in groups):
+        return  # `_allow_for_later_changes` has closed it
+    twin.replicas.partitions.clear()
+    getattr(twin, kind.attribute).journal.changed(changes)
+    for name in foreign_states(twin):
+        text = f"{kind.name} keeps a state of {name} when it loses its partitions"
+        raise BrokenInvariant(twin.node_id, text, Guarantee.RESTORED)
 
 
 def _read_only(live: Partition, twin: Services) -> Partition:

@@ -65,7 +65,7 @@ class Crowd(Zombies):
     def __init__(self, scene: Scene, stream: Stream) -> None:
         super().__init__(scene, stream)
         self._members: list[_Member] = []
-        self._steps = self._classic_ppm = 0
+        self._steps, self._classic_ppm = 0, stream.pick([0, 1_000_000])
         self._session_ms = int(scene.settings.get("group.min.session.timeout.ms", 6000))
         self._rebalance_ms = stream.pick([60, 60, 150, 2 * self._session_ms])
 
@@ -75,8 +75,10 @@ class Crowd(Zombies):
         broker = yield from self.locate(self.name)
         if broker is None:
             return
-        if not self._steps % 50:
-            self._classic_ppm = stream.pick([1_000_000, 1_000_000, 0, 0, 600_000])
+        if not self._steps % 40:
+            self._classic_ppm = stream.pick(
+                [0, 0, 600_000, 1_000_000] if self._classic_ppm else [1_000_000] * 3 + [600_000]
+            )
             yield from self._disband(broker)
         self._steps += 1
         if not self._members or (len(self._members) < _MOST_MEMBERS and stream.happens(200_000)):
