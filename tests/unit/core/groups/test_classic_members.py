@@ -80,6 +80,18 @@ def test_static_member_restarts_with_the_new_protocol_and_converts_its_group():
     assert (list(world.groups.groups["g"].members), member.indexes()) == (["a"], [0, 1, 2, 3])
 
 
+def test_converted_group_gets_an_assignment_although_an_earlier_consumer_group_had_its_id():
+    world = world_of()
+    earlier = ConsumerMember(world, "earlier", "t")
+    settle(earlier)
+    earlier.request(-1)
+    join(world, instance_id="one")
+    list(world.wait(1000))
+    member = ConsumerMember(world, "a", "t", instance_id="one")
+    assert member.beat().error_code == 0
+    assert member.indexes() == [0, 1, 2, 3]
+
+
 def test_member_without_topics_converts_a_group_before_its_first_generation():
     world = world_of()
     join(world, topic="missing")

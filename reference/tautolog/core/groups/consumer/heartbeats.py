@@ -148,6 +148,7 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
             raise Refused(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} is not a consumer group.")
         if not isinstance(group, ClassicGroup):
             return ConsumerGroup(group_id, self._runtime.without)
+        self._checked.discard(group_id)  # an earlier consumer group may have had this id
         try:
             return upgraded(group, self._metadata.image, self._config, self._runtime.without)
         except RecordsError:
