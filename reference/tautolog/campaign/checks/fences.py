@@ -69,7 +69,7 @@ def serves(journal: Journal, name: str) -> bool:
     return loaded and name not in journal.busy
 
 
-def _judge(node: Node, asked: Asked, right: Right, answer: Any, sender: str, guarantee: Guarantee) -> None:
+def _check_answer(node: Node, asked: Asked, right: Right, answer: Any, sender: str, guarantee: Guarantee) -> None:
     error = next(filter(None, error_codes(answer)), 0)
     if right and error in _JUDGED and error not in right:
         request, wanted = type(asked.body).__name__.removesuffix("Request"), " or ".join(one.name for one in right)
@@ -113,7 +113,7 @@ class MemberFences(Rule):
     def answered(self, node: Node, asked: Asked, answer: Any) -> None:
         """Compare."""
         sender = f"{asked.body.member_id!r} in group {asked.body.group_id}"
-        _judge(node, asked, asked.notes[self], answer, sender, Guarantee.FENCED_MEMBER)
+        _check_answer(node, asked, asked.notes[self], answer, sender, Guarantee.FENCED_MEMBER)
 
 
 def _holder(group: ClassicGroup | EpochGroup, instance_id: str | None) -> str | None:
@@ -279,7 +279,7 @@ class ProducerFences(Rule):
         """Compare."""
         name, producer_id, epoch = _producer(asked.body)
         sender = f"producer {producer_id} with epoch {epoch} of {name}"
-        _judge(node, asked, asked.notes[self][0], answer, sender, Guarantee.FENCED_PRODUCER)
+        _check_answer(node, asked, asked.notes[self][0], answer, sender, Guarantee.FENCED_PRODUCER)
 
 
 def _producer(body: Any) -> tuple[str, int, int]:

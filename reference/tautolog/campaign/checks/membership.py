@@ -131,7 +131,7 @@ class Lifecycles(Rule):
             host = f"/{ip_address(name)}" if len(name) in {4, 16} else call.client.host
             self._forwarded.add((call.key, call.client.principal, host))
 
-    def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002
+    def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002  # the signature of a rule
         """The controller sees this client."""
         if node.step != "receive" or (peer := arguments[0]).forwarder is None:
             return
