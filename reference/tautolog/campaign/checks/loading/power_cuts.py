@@ -10,6 +10,7 @@ as a recovery from the batches that it has found.
 from __future__ import annotations
 
 from functools import partial
+from itertools import pairwise
 from typing import Final
 from zlib import crc32
 
@@ -26,6 +27,7 @@ from tautolog.campaign.checks.loading.twin import loading, twin_of
 from tautolog.core.broker import Broker
 from tautolog.core.log.log import Log
 from tautolog.core.log.scan import scan
+from tautolog.core.log.segment import INDEX, LOG, TIMEINDEX
 from tautolog.core.node import METADATA_FOLDER
 from tautolog.core.partition.partition import Partition
 from tautolog.sim.disk import Event, SimDisk
@@ -52,6 +54,8 @@ class PowerCutsAreSurvived(Check):
         self._changed: dict[int, dict[str, int]] = {}
         """For each node, the folders with events since the last sync, each with its lowest reserve."""
         self._brokers: dict[SimDisk, Broker] = {}
+        self._rebuilt: dict[tuple[int, str], str] = {}
+        """The unsynced index files of segments that were complete and synced before, each with the path of its segment."""
         self._broken: BrokenInvariant | None = None
 
     def below(self, bound: int) -> int:
@@ -76,6 +80,8 @@ class PowerCutsAreSurvived(Check):
     def _observe(self, disk: SimDisk, event: Event, path: str) -> None:
         broker = self._brokers[disk]
         changed = self._changed[broker.node_id]
+        if path.endswith((INDEX, TIMEINDEX)):
+            self._observe_index(broker, event, path)
         if event in _RESERVE and "/" in path:
             folder = path.partition("/")[0]
             changed[folder] = min(_RESERVE[event], changed.get(folder, _RESERVE[event]))
@@ -88,6 +94,17 @@ class PowerCutsAreSurvived(Check):
                         self._credit -= self._check(broker, disk, folder)
             except BrokenInvariant as error:
                 self._broken = error
+
+    def _observe_index(self, broker: Broker, event: Event, path: str) -> None:
+        """A log builds a missing index again when it needs it. A power cut may tear such a file, and the log must only notice that."""
+        if event == "fsync":
+            self._rebuilt.pop((broker.node_id, path), None)
+        elif event in {"create", "truncate"}:
+            log_path = path.rpartition(".")[0] + LOG
+            for log in (one.log for one in broker.replicas.partitions.values() if path.startswith(one.log.folder)):
+                for segment, following in pairwise(log.segments):
+                    if segment.log_path == log_path and following.base_offset <= log.recovery_point:
+                        self._rebuilt[broker.node_id, path] = log_path
 
     def _check(self, broker: Broker, disk: SimDisk, folder: str) -> int:
         if folder == METADATA_FOLDER:
@@ -102,7 +119,11 @@ class PowerCutsAreSurvived(Check):
         live, copy = partition.log, disk.after_power_cut(partition.log.folder, self)
         what = f"after a power cut, {name_of(live)}"
 
+        rebuilt = [path for (node_id, _), path in self._rebuilt.items() if node_id == broker.node_id]
+
         def report(level: str, text: str) -> None:
+            if text.endswith(": index damaged, built again") and text.partition(":")[0] in rebuilt:
+                return
             # A warning may say that unsynced records are removed. But all files that a checkpoint refers to were synced before it.
             if level == "error" or (level == "warning" and not text.endswith(("removed", "later segments"))):
                 raise BrokenInvariant(broker.node_id, f"{what} reports: {text}", Guarantee.DURABLE)
