@@ -66,6 +66,7 @@ def test_other_models_show_the_bug_too(name, fix, bounds, length, last):
 
 def confirm(broken, trace, invariant):
     """Check with the reference evaluator that the last state of the trace is the first that violates the invariant."""
+    broken = broken.without_history()  # only proofs use these relations, so the explorer's states lack them
     formula = next(one.formula for one in broken.invariants if one.name == invariant)
     state = trace.first
     for event, after in trace.steps:
