@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import time
 from collections import deque
@@ -9,7 +10,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Executor, Future, ProcessPoolExecutor
 from contextlib import contextmanager
 from functools import partial
-from multiprocessing import get_context
+from multiprocessing import get_context, parent_process
+from threading import Thread
 from typing import Any, Final, TypeAlias
 
 from tautolog.campaign.dask_cluster import dask_workers
@@ -42,11 +44,24 @@ def _in_order(pool: Executor, workers: int, function: Callable[[Any], Any], item
             future.cancel()
 
 
+def _prepare_worker() -> None:
+    # Ctrl-C reaches all processes of a terminal. It ends the workers at once and without a traceback.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    Thread(target=_end_with_parent, daemon=True).start()
+
+
+def _end_with_parent() -> None:
+    """A parent that is killed cannot shut its pool down, and the workers would wait for the next seed for ever."""
+    parent = parent_process()
+    assert parent is not None
+    parent.join()
+    os._exit(1)
+
+
 @contextmanager
 def _pool(jobs: int) -> Iterator[Map]:
     """A function like `map` that uses `jobs` processes, which share no memory with this one."""
-    # Ctrl-C reaches all processes of a terminal. It ends the workers at once and without a traceback.
-    pool = ProcessPoolExecutor(jobs, get_context("spawn"), signal.signal, (signal.SIGINT, signal.SIG_DFL))
+    pool = ProcessPoolExecutor(jobs, get_context("spawn"), _prepare_worker)
     try:
         yield partial(_in_order, pool, jobs)
     finally:
