@@ -553,7 +553,7 @@ class Log:
 
         The first `count` segments are below it, and are deleted when the new start is durable.
         """
-        written, tidy = self._written, lambda: None
+        written, tidy, planned = self._written, lambda: None, self._planned
         if count:
             self._rounds.stop()
             base = self._bases[count]
@@ -577,6 +577,8 @@ class Log:
             gone = self._segments[:count]
             self._install(self._segments[count:])
             self._dropped.add(gone, tidy)
+        if planned is not None:  # else a log whose retention runs in step with its checkpoints would never get one
+            self.checkpoint()
 
     # compaction
 

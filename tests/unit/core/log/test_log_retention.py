@@ -322,3 +322,14 @@ def test_truncation_removes_index_entries():
         tried.log.segments[0].times.entries,
         tried.log.segments[0].largest,
     ) == kept
+
+
+def test_deletion_does_not_cancel_a_checkpoint_that_waits_for_its_sync():
+    tried = grown()
+    tried.log.high_watermark = 10
+    tried.log.checkpoint()
+    tried.delete_before(4)
+    assert (tried.log.recovery_point, tried.log.unscanned) == (10, 0)
+    tried.disk.power_cut()
+    assert [record.offset for *_, record in everything(tried.reopen())] == [4, 5, 6, 7, 8, 9]
+    assert (tried.reports, list(tried.log.producers.producers)) == ([], [7])
