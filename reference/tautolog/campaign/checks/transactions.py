@@ -9,11 +9,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from tautolog.campaign.checks.confirmations import confirm, coordinator_log, succeeded
 from tautolog.campaign.checks.logs import Committed, Entry
-from tautolog.campaign.checks.observer import Asked, Node, Observer, Replica, Rule
+from tautolog.campaign.checks.observer import Asked, Node, Observer, Replica, Rule, around
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from tautolog.core.messages.add_partitions_to_txn import AddPartitionsToTxnRequest
@@ -67,6 +68,16 @@ class Transactions(Rule):
         self._replaced: set[tuple[str, int, int]] = set()
         """The producers whose open transaction a successor has asked to abort."""
         self._lost = False
+
+    def watch(self, node: Node) -> None:
+        """Notice whom an InitProducerId replaces. That is not known at its arrival, because it may wait for a block of ids."""
+
+        def init(init: Callable[..., None], name: str, *rest: Any) -> None:
+            if current := self._current(node, name):
+                self._replaced.add((name, current[2].producer_id, current[2].epoch))
+            init(name, *rest)
+
+        around(node.broker.transactions, "init", init)
 
     # the log of the coordinator
 
@@ -229,8 +240,7 @@ class Transactions(Rule):
         """Remember the state before the request."""
         body = asked.body
         if isinstance(body, InitProducerIdRequest) and (current := self._current(node, body.transactional_id or "")):
-            state = asked.notes[self] = current[2]
-            self._replaced.add((state.transactional_id, state.producer_id, state.epoch))
+            asked.notes[self] = current[2]
         elif isinstance(body, TxnOffsetCommitRequest) and (log := coordinator_log(node, OFFSETS_TOPIC, body.group_id)):
             asked.notes[self] = log, log.end
 

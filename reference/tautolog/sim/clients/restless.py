@@ -7,6 +7,7 @@ from typing import Any
 
 from tautolog.core.ports import Chance, Instant
 from tautolog.sim.clients.consumer import Consumer
+from tautolog.sim.clients.consumer_membership import ConsumerMembership
 from tautolog.sim.clients.fetching import Consumed
 from tautolog.sim.clients.streams_membership import StreamsMembership
 
@@ -42,7 +43,10 @@ class RestlessConsumer(Consumer):
             membership.subscribe(self._topics)
         elif self._changes:
             self._changes -= 1
-            if self.chance.below(2) or isinstance(membership, StreamsMembership):  # a topology cannot change
+            # A topology cannot change. And a static member of a classic group keeps its old assignment if it returns with another
+            # subscription, as in Apache Kafka, so a restart after a change would leave partitions without an owner.
+            static = membership.instance_id is not None and not isinstance(membership, ConsumerMembership)
+            if self.chance.below(2) or static or isinstance(membership, StreamsMembership):
                 self._give_up(list(self.positions), lost=False)
                 membership.leave()
             else:

@@ -6,6 +6,7 @@ They have no model. The checks in the brokers know the state that each request m
 from __future__ import annotations
 
 from collections.abc import Callable
+from copy import deepcopy
 from typing import Any, Final
 
 from tautolog.campaign.swarm.features import Focus
@@ -48,7 +49,8 @@ class Zombies(Operator):
         topic = image.topics.get(self.name) if image else None
         if topic is None:
             yield from self.ask(self.any_broker(), creation(self.name, 1, {"cleanup.policy": "delete"}))
-        return topic if topic is not None and topic.partitions[0].leader > 0 else None
+        # a copy, because the broker changes its image while the caller waits for answers
+        return deepcopy(topic) if topic is not None and topic.partitions[0].leader > 0 else None
 
     def send(self, broker: int, body: Message, since: int = 0, until: int = 99) -> Script[Any]:
         """Send a request, and return its answer or a `Failure`."""
