@@ -12,7 +12,19 @@ from functools import partial
 
 from support.stepper import WALL_MS, Stepper
 from tautolog.core.messages._base import Message
-from tautolog.core.node import CONTROLLERS, Answer, Call, Failure, FailureKind, Peer, Ready, Reply, Report, Request
+from tautolog.core.node import (
+    CONTROLLERS,
+    ITSELF,
+    Answer,
+    Call,
+    Failure,
+    FailureKind,
+    Peer,
+    Ready,
+    Reply,
+    Report,
+    Request,
+)
 from tautolog.core.ports import Instant
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.sim.disk import SimDisk
@@ -201,6 +213,8 @@ class Nodes:
             peer = Peer(
                 self.connection(sender, target, call.channel), "/host", "PLAINTEXT" if port > CLIENTS else CONTROLLERS
             )
+            if call.client not in {None, ITSELF}:
+                peer = Peer(peer.connection, call.client.host, peer.listener, call.client.principal, peer)
             request = Request(call.key, call.versions[1], None, call.body, answer)
             self.after(0, lambda: target.step(target.node.receive, peer, request), target)
             target.ended[sender.node_id, life, call.number] = lambda: outcome(Failure(FailureKind.RESET))

@@ -127,7 +127,7 @@ def serve(
     if observing.console and not options.clients:
         raise Usage("--console is a client, and a node with process.roles=controller serves none")
     observing.check_console(dict(options.settings), options.listener)
-    observing.start_log(options.node_id if options.voters else None)
+    observing.start_log(options.node_id if options.voters or options.bootstrap_servers else None)
     with _refusals():
         ended = run(options, partial(ready, observing, options.data))
     if isinstance(ended, DiskTooSlow):

@@ -82,7 +82,8 @@ class Broker(Services):
         """
         key_and_version = message.key, message.version
         if sender.listener == CONTROLLERS:
-            if self.quorum.leader is None and (refusal := api.refused(message.key)) is not None:
+            forwarded = sender.forwarder is not None
+            if self.quorum.leader is None and (refusal := api.refused(message.key, forwarded=forwarded)) is not None:
                 self.reply(message.token, refusal, Durable.NOTHING)
                 return None
             handle = self._node_handlers().get(key_and_version)

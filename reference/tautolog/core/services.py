@@ -73,7 +73,7 @@ class Services(Runtime):
     `settings` are broker configs with Kafka's names, checked by `BrokerConfig.check`. Clients connect to
     `listeners`, by default to one PLAINTEXT listener at `endpoint`. Other nodes connect to `node_endpoint`.
     `voters` are the controllers of a new cluster; by default, this node
-    is the only one. `kept_data` says that the disk still has everything that this broker wrote before it stopped.
+    is the only one. None says that the metadata log on the disk must have them. `kept_data` says that the disk still has everything that this broker wrote before it stopped.
     `without` switches protections off, and `reached` collects rare situations, for a simulation.
     """
 
@@ -90,7 +90,7 @@ class Services(Runtime):
         listeners: Sequence[Listener] = (),
         settings: Mapping[str, str] | None = None,
         directory_id: bytes = bytes(16),
-        voters: Sequence[Voter] = (),
+        voters: Sequence[Voter] | None = (),
         kept_data: bool = False,
         without: frozenset[Protection] = frozenset(),
         reached: set[Situation] | None = None,
@@ -103,13 +103,15 @@ class Services(Runtime):
         identity = {"node.id": str(node_id), "broker.id": str(node_id), "process.roles": "broker,controller"}
         self.config = config = BrokerConfig(identity | dict(settings or {}))
         self.metadata = Metadata()
+        if voters is not None and not voters:
+            voters = [Voter(node_id, directory_id, [VoterEndpoint(CONTROLLERS, *self.node_endpoint)])]
         self.quorum = Quorum(
             self,
             self,
             node_id=node_id,
             directory_id=directory_id,
             cluster_id=cluster_id,
-            voters=Voters(voters or [Voter(node_id, directory_id, [VoterEndpoint(CONTROLLERS, *self.node_endpoint)])]),
+            voters=Voters(voters or ()),
             timing=_timing(config),
         )
         self.controller = Controller(self, self.quorum, self.metadata, config)
@@ -227,10 +229,13 @@ class Services(Runtime):
     def _configure(self, changes: Changes) -> None:
         """Apply the configs that were set on this broker or on all brokers."""
         if any(kind == Resource.BROKER for kind, _ in changes.configs):
-            configs = self.image.configs
-            for_all = configs.get((Resource.BROKER, ""), {})
-            for_this = configs.get((Resource.BROKER, str(self.node_id)), {})
-            self.config.change(for_all=for_all, for_this=for_this)
+            self._use_stored_configs()
+
+    def _use_stored_configs(self) -> None:
+        configs = self.image.configs
+        for_all = configs.get((Resource.BROKER, ""), {})
+        for_this = configs.get((Resource.BROKER, str(self.node_id)), {})
+        self.config.change(for_all=for_all, for_this=for_this)
 
     def forward(
         self, client: Peer, request: Request, body: Message, finish: Callable[[Message], Message] | None = None
@@ -270,6 +275,8 @@ class Services(Runtime):
         """A node with a half applied record would disagree with all others for ever, so it stops."""
         try:
             yield from work
+            if "broker" not in self.config.get_list("process.roles"):  # only a broker publishes its metadata
+                self._use_stored_configs()
         except (InvariantBroken, NewerDataError, SyncFailed):
             raise
         except Exception as error:

@@ -1,12 +1,15 @@
-"""Reads and writes addresses, and the configs `listeners` and `advertised.listeners`. Wrong texts raise `Refused`."""
+"""Reads and writes addresses, and the configs with listeners and voters. Wrong texts raise `Refused`."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from typing import Final
 
 from tautolog.core.node import Address
 from tautolog.net.directory import Refused
+
+WILDCARDS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104  # compared, not bound
 
 
 def read_address(option: str, text: str) -> Address:
@@ -42,3 +45,26 @@ def read_listeners(settings: Mapping[str, str], config: str) -> dict[str, Addres
 def write_listeners(listeners: Mapping[str, Address]) -> str:
     """The opposite of `read_listeners`."""
     return ",".join(f"{name}://{join(*address)}" for name, address in listeners.items())
+
+
+def read_voters(text: str) -> tuple[tuple[int, str, int], ...]:
+    """Read `controller.quorum.voters`.
+
+    >>> read_voters("1@a:9093,2@b:9093")
+    ((1, 'a', 9093), (2, 'b', 9093))
+    """
+    voters = []
+    for entry in filter(None, text.split(",")):
+        node_id, at, address = entry.strip().partition("@")
+        if not at or not node_id.isdecimal():
+            raise Refused(f"controller.quorum.voters={text}: an entry is ID@HOST:PORT, for example 1@127.0.0.1:9093")
+        voters.append((int(node_id), *read_address("controller.quorum.voters", address)))
+    twice = sorted({voter[0] for voter in voters if [other[0] for other in voters].count(voter[0]) > 1})
+    if twice:
+        raise Refused(f"controller.quorum.voters={text}: id {twice[0]} is there twice")
+    return tuple(voters)
+
+
+def write_voters(voters: Mapping[int, Address]) -> str:
+    """The opposite of `read_voters`."""
+    return ",".join(f"{node_id}@{join(*address)}" for node_id, address in voters.items())

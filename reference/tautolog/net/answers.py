@@ -66,6 +66,11 @@ class OpenRequest:
 
         One client can store a text that is too long for the version of another client. This ends only the connection of that client.
         """
+        if type(message) is ErrorCode:
+            # A tool has sent a controller's request to a node that is no longer active. Only an envelope could carry this error, but
+            # a closed connection also makes the tool look for the active controller.
+            self.connection.refuse("")
+            return
         try:
             self.answer_bytes = [] if message is None else self.encode(message)
         except ProtocolError as error:

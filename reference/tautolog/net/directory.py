@@ -21,6 +21,7 @@ from tautolog.net.system import REAL, System, missing_folders, read_file, write_
 LOCK = ".lock"
 MARKER = "meta.properties"
 VERSION = "data.version"
+VOTERS = "first.voters"
 CONFIG = "node.toml"
 PID = "pid"
 LAST_RUN = "last-run"
@@ -42,12 +43,16 @@ class Identity(NamedTuple):
     node_id: int
     directory_id: bytes = bytes(16)
     """A unique id of this directory. It is zero in directories of older versions."""
+    voters: str = ""
+    """The voters that the node has found at its first start, in the form of `controller.quorum.voters`."""
 
 
 def claim(
-    root: Path, node_id: int | None = None, cluster_id: str | None = None, system: System = REAL
+    root: Path, node_id: int | None = None, cluster_id: str | None = None, system: System = REAL, voters: str = ""
 ) -> tuple[Identity, int]:
     """Lock `root` for this process, and create it if it does not exist. Return its identity and the file descriptor of the lock.
+
+    A new directory stores `voters` together with its ids.
 
     Raises `Refused` if the directory is in use, has files of another program, belongs to another node or cluster, or cannot be
     written. The kernel releases the lock when the process ends for any reason.
@@ -63,7 +68,8 @@ def claim(
         # If two brokers start at once, only the one with the lock may write it.
         identity = _identity(root, node_id, cluster_id, system)
         if identity is None:
-            identity = Identity(cluster_id or fresh_id(system), 1 if node_id is None else node_id, system.urandom(16))
+            node_id = 1 if node_id is None else node_id
+            identity = Identity(cluster_id or fresh_id(system), node_id, system.urandom(16), voters)
         if (_marker(root, system) or {}).get(VERSION) != str(data_version.CURRENT):
             _write_marker(root, identity, system)
         write_file(system, f"{root}/{PID}", b"%d\n" % system.getpid())
@@ -121,7 +127,7 @@ def _identity(root: Path, node_id: int | None, cluster_id: str | None, system: S
         raise Refused(f"{root} has data version {version}, but {known}: use a newer Tautolog")
     try:
         directory_id = base64.urlsafe_b64decode(written.get("directory.id", "A" * 22) + "==")
-        identity = Identity(written["cluster.id"], int(written["node.id"]), directory_id)
+        identity = Identity(written["cluster.id"], int(written["node.id"]), directory_id, written.get(VOTERS, ""))
     except (KeyError, ValueError):
         raise Refused(f"{root / MARKER} is damaged: it names no cluster.id and node.id") from None
     if node_id is not None and node_id != identity.node_id:
@@ -192,6 +198,7 @@ def _write_marker(root: Path, identity: Identity, system: System) -> None:
     """Write the marker. It is durable before any other file, so that a later start recognises the directory."""
     text = f"version=1\nwritten.by=tautolog\ncluster.id={identity.cluster_id}\nnode.id={identity.node_id}\n"
     text += f"directory.id={_text(identity.directory_id)}\n{VERSION}={data_version.CURRENT}\n"
+    text += f"{VOTERS}={identity.voters}\n" if identity.voters else ""
     _replace(root, MARKER, text, system)
     sync_folder(root.parent, system)
 

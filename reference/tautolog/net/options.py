@@ -14,13 +14,16 @@ from typing import Final
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import trim
 from tautolog.core.configs.support import RULES
+from tautolog.core.metadata import cordons
 from tautolog.core.node import CONTROLLERS, Address
+from tautolog.core.services import CLIENTS
 from tautolog.net import addresses, directory
+from tautolog.net.addresses import WILDCARDS
 from tautolog.net.directory import Refused
 from tautolog.net.run import ClientListener, Options
 
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
-_WILDCARDS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104  # compared, not bound
+BOOTSTRAP: Final = "controller.quorum.bootstrap.servers"
 _log = logging.getLogger("tautolog")
 
 
@@ -46,30 +49,34 @@ def combine(
         raise Refused("--listen is the address for clients, and a node with process.roles=controller serves none")
     (first, *more), node_listener, node_listen = read_listeners(settings, listen, advertise, clients=clients)
     own = {"node.id", "broker.id", "listeners", "advertised.listeners", "log.dirs", "log.dir"}
-    voters = read_voters(settings.get("controller.quorum.voters", ""))
-    if voters and node_listen is None:
-        raise Refused(
-            "controller.quorum.voters needs a listener for other nodes: add CONTROLLER://HOST:PORT to listeners"
-        )
+    voters = addresses.read_voters(settings.get("controller.quorum.voters", ""))
+    servers = _read_bootstrap_servers(settings)
+    if voters and servers:
+        warn(f"{BOOTSTRAP} has no effect, because controller.quorum.voters is set")
+        servers = ()
+    if len(roles) == 1 and not voters and not servers:
+        raise Refused(f"process.roles: a node with one role needs controller.quorum.voters or {BOOTSTRAP}")
+    node_advertise = _advertised_to_nodes(settings, node_listener)
+    between = _between_brokers(settings, [first, *more])
+    if node_listen is None and (voters or servers):
+        if "controller" in roles:
+            name = "controller.quorum.voters" if voters else BOOTSTRAP
+            raise Refused(f"{name} needs a listener for other nodes: add {node_listener}://HOST:PORT to listeners")
+        # Kafka's files for brokers have no such listener. The registration tells the other nodes the port.
+        node_listen = between.address[0], node_advertise[1] if node_advertise else 0
     data = data or Path(configured or "tautolog-data")
     node_id = _read_node_id(settings, data, warn, is_voter=bool(voters) and "controller" in roles)
-    node_advertise = _advertised_to_nodes(settings, node_listener)
-    if not any(voter[0] != node_id for voter in voters):
-        _refuse_other_controllers(settings, node_listen, node_advertise)
+    if servers and "controller" in roles and _own_addresses(node_listen, node_advertise).issuperset(servers):
+        node_advertise, servers = node_advertise or servers[0], ()  # it is the only controller, and needs nobody
+    if servers and node_id is None:
+        raise Refused(f"node.id is missing: {BOOTSTRAP} names other nodes, and each node needs its own id")
+    if node_advertise is None and node_listen and node_listen[0] in WILDCARDS and clients and between.advertise:
+        node_advertise = between.advertise[0], 0
     _refuse_other_directory(settings, data)
-    if roles != {"broker", "controller"} and not voters:
-        raise Refused("process.roles: a node with one role needs controller.quorum.voters")
-    if voters and ("controller" in roles) != (node_id in {voter[0] for voter in voters}):
-        if node_id is None:
-            raise Refused("node.id is missing: set it to the id of this node in controller.quorum.voters")
-        expected = "must be" if "controller" in roles else "must not be"
-        raise Refused(f"node.id {node_id} {expected} among controller.quorum.voters, because of its process.roles")
-    for voter, *address in voters:
-        if voter == node_id and node_listen and address[0] == node_listen[0] and address[1] != node_listen[1]:
-            raise Refused(
-                f"node.id {node_id} has port {address[1]} in controller.quorum.voters, but listens on {node_listen[1]}: "
-                "another node may have this id"
-            )
+    if problem := cordons.problem(settings.get(cordons.CONFIG, ""), str(data.absolute()), str(data)):
+        raise Refused(problem)
+    if voters:
+        _check_roles(roles, node_id, voters, node_listen)
     return Options(
         data=data,
         host=first.address[0],
@@ -81,29 +88,12 @@ def combine(
         node_id=node_id,
         cluster_id=cluster_id,
         node_listen=node_listen,
-        node_advertise=node_advertise if voters else None,
+        node_advertise=node_advertise,
         voters=voters,
+        bootstrap_servers=servers,
         clients=clients,
         settings={name: text for name, text in settings.items() if name not in own},
     )
-
-
-def read_voters(text: str) -> tuple[tuple[int, str, int], ...]:
-    """Read `controller.quorum.voters`.
-
-    >>> read_voters("1@a:9093,2@b:9093")
-    ((1, 'a', 9093), (2, 'b', 9093))
-    """
-    voters = []
-    for entry in filter(None, text.split(",")):
-        node_id, at, address = entry.strip().partition("@")
-        if not at or not node_id.isdecimal():
-            raise Refused(f"controller.quorum.voters={text}: an entry is ID@HOST:PORT, for example 1@127.0.0.1:9093")
-        voters.append((int(node_id), *addresses.read_address("controller.quorum.voters", address)))
-    twice = sorted({voter[0] for voter in voters if [other[0] for other in voters].count(voter[0]) > 1})
-    if twice:
-        raise Refused(f"controller.quorum.voters={text}: id {twice[0]} is there twice")
-    return tuple(voters)
 
 
 def read_listeners(
@@ -162,23 +152,49 @@ def _stored_id(data: Path) -> int | None:
 def _advertised_to_nodes(settings: dict[str, str], listener: str) -> Address | None:
     """Return the entry of `advertised.listeners` for the listener of the nodes, if other nodes could call it."""
     address = addresses.read_listeners(settings, "advertised.listeners").get(listener)
-    return address if address and address[0] not in _WILDCARDS and address[1] else None
+    return address if address and address[0] not in WILDCARDS and address[1] else None
 
 
-def _refuse_other_controllers(settings: dict[str, str], listen: Address | None, advertise: Address | None) -> None:
-    """Refuse a node without other voters if `controller.quorum.bootstrap.servers` names another node.
+def _read_bootstrap_servers(settings: dict[str, str]) -> tuple[Address, ...]:
+    entries = filter(None, map(trim, settings.get(BOOTSTRAP, "").split(",")))
+    servers = tuple(addresses.read_address(BOOTSTRAP, entry) for entry in entries)
+    for host, port in servers:
+        if host in WILDCARDS or not port:
+            raise Refused(f"{BOOTSTRAP} has {addresses.join(host, port)}: write an address that other nodes can call")
+    return servers
 
-    It would start a cluster of its own. Kafka's file for a single node names only the node itself, and is accepted.
-    """
-    name = "controller.quorum.bootstrap.servers"
+
+def _own_addresses(listen: Address | None, advertise: Address | None) -> set[Address]:
+    """The addresses that certainly belong to this node's listener for other nodes."""
     own = {advertise} if advertise else set()
     if listen is not None:
         host, port = listen
-        hosts = {host, *_LOOPBACK} if host in _LOOPBACK | _WILDCARDS else {host}
-        own |= {(one, port) for one in hosts | ({socket.gethostname()} if host in _WILDCARDS else set())}
-    for entry in filter(None, map(trim, settings.get(name, "").split(","))):
-        if addresses.read_address(name, entry) not in own:
-            raise Refused(f"{name} is refused, because {entry} is not this node: {RULES['bootstrap-servers'].reason}")
+        hosts = {host, *_LOOPBACK} if host in _LOOPBACK | WILDCARDS else {host}
+        own |= {(one, port) for one in hosts | ({socket.gethostname()} if host in WILDCARDS else set())}
+    return own
+
+
+def _between_brokers(settings: dict[str, str], listeners: list[ClientListener]) -> ClientListener:
+    """The listener at which Apache Kafka's brokers would call each other. So the other nodes can reach its host."""
+    name = trim(settings.get("inter.broker.listener.name", settings.get("security.inter.broker.protocol", CLIENTS)))
+    return next((listener for listener in listeners if listener.name == name.upper()), listeners[0])
+
+
+def _check_roles(
+    roles: set[str], node_id: int | None, voters: tuple[tuple[int, str, int], ...], listen: Address | None
+) -> None:
+    """Refuse a node whose id, roles and port contradict `controller.quorum.voters`."""
+    if ("controller" in roles) != (node_id in {voter[0] for voter in voters}):
+        if node_id is None:
+            raise Refused("node.id is missing: set it to the id of this node in controller.quorum.voters")
+        expected = "must be" if "controller" in roles else "must not be"
+        raise Refused(f"node.id {node_id} {expected} among controller.quorum.voters, because of its process.roles")
+    for voter, host, port in voters:
+        if voter == node_id and listen and host == listen[0] and port != listen[1]:
+            raise Refused(
+                f"node.id {node_id} has port {port} in controller.quorum.voters, but listens on {listen[1]}: "
+                "another node may have this id"
+            )
 
 
 def _refuse_other_directory(settings: dict[str, str], data: Path) -> None:

@@ -14,7 +14,7 @@ import os
 import resource
 import signal
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -26,17 +26,19 @@ from tautolog.core.messages.broker_registration import Listener
 from tautolog.core.metadata.publisher import Changes
 from tautolog.core.node import CONTROLLERS, Address
 from tautolog.core.ports import StorageError, SyncFailed
+from tautolog.core.quorum.discovery import Discovery, Found
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.security.audit import AUDIT
 from tautolog.core.services import CLIENTS
 from tautolog.net import collector
-from tautolog.net.addresses import join, write_listeners
+from tautolog.net.addresses import WILDCARDS, join, read_voters, write_listeners, write_voters
 from tautolog.net.calls import Secured
 from tautolog.net.client_limits import ClientLimits
 from tautolog.net.clock import SystemChance, now
 from tautolog.net.config_notices import Notices
 from tautolog.net.descriptors import divide
-from tautolog.net.directory import MARKER, Identity, Refused, claim, joined, kept_data, stopped_cleanly
+from tautolog.net.directory import MARKER, Identity, Refused, check, claim, fresh_id, joined, kept_data, stopped_cleanly
+from tautolog.net.discovery import search
 from tautolog.net.listener import Limits
 from tautolog.net.meter import Meter
 from tautolog.net.node import Fsync
@@ -48,8 +50,9 @@ from tautolog.net.storage import FileStorage
 
 _log = logging.getLogger("tautolog")
 LATE_S = 5.0
-WAITING = "waiting for the cluster: more than half of controller.quorum.voters must run, and this node must reach them"
+WAITING = "waiting for the cluster: more than half of the controllers must run, and this node must reach them"
 """The warning of a node of a cluster that is not ready after `LATE_S`."""
+SEARCH_CONNECTIONS = 256
 STOP_ON_BUG = "TAUTOLOG_STOP_ON_BUG"
 """With this environment variable at 1, a contained exception stops the node. Tests set it, so that no bug hides in a log."""
 _LEVELS = {"info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
@@ -67,7 +70,7 @@ class Options(NamedTuple):
     """The options of a broker. `settings` are valid broker configs with Kafka's names. `advertise` None means the bound address.
 
     `node_listen` is the address for other nodes, and `node_advertise` the one that they call if `voters` does not have it.
-    `voters` are the controllers of a new cluster: id, host and port of each. With
+    `voters` are the controllers of a new cluster: id, host and port of each. Without them, the node asks `bootstrap_servers`. With
     `clients` False the node is only a controller: it has no address for clients, and ignores `host` and `port`.
 
     `listener` is the name of the listener at `host` and `port`, and `node_listener` the name of the one at `node_listen`. The settings
@@ -92,11 +95,17 @@ class Options(NamedTuple):
     metrics: Address | None = None
     slow_request_ms: int | None = None
     node_advertise: Address | None = None
+    bootstrap_servers: tuple[Address, ...] = ()
 
     @property
     def others(self) -> set[int]:
         """The other controllers of a new cluster."""
         return {voter[0] for voter in self.voters} - {self.node_id}
+
+    @property
+    def in_cluster(self) -> bool:
+        """Whether the configs name other nodes."""
+        return bool(self.others or self.bootstrap_servers)
 
 
 class _Listeners:
@@ -107,7 +116,7 @@ class _Listeners:
         clients = (first, *options.more_listeners) if options.clients else ()
         wanted = {one.name: one.address for one in clients}
         self._nodes = None if options.node_listen is None else options.node_listener
-        self.security = check_security(options.settings, list(wanted), self._nodes, replicates=bool(options.others))
+        self.security = check_security(options.settings, list(wanted), self._nodes, replicates=options.in_cluster)
         if options.node_listen is not None:
             wanted[options.node_listener] = options.node_listen
         self._sockets = {name: stack.enter_context(listen(*address)) for name, address in wanted.items()}
@@ -118,6 +127,11 @@ class _Listeners:
         for name, (host, _), advertise in clients:
             shown, port = advertise or (host, 0)
             self.advertised[name] = _advertised(shown), port or self.bound[name][1]
+        self.for_nodes: Address | None = None
+        """The address that other nodes call."""
+        if options.node_listen is not None:
+            host, port = options.node_advertise or (options.node_listen[0], 0)
+            self.for_nodes = _advertised(host), port or self.bound[options.node_listener][1]
         self.first = next(iter((self.advertised or self.bound).values()))
 
     def registered(self) -> list[Listener]:
@@ -137,6 +151,14 @@ class _Listeners:
                 else endpoint
             )
         return endpoints
+
+    def while_searching(self) -> list[Endpoint]:
+        """The listener for nodes, for a server that ends before the broker starts. It gets a copy of the socket, and closes that."""
+        if self._nodes is None:
+            return []
+        accept = partial(asyncio.get_running_loop().create_server, sock=self._sockets[self._nodes].dup())
+        limits = Limits(of_nodes=SEARCH_CONNECTIONS)
+        return [Endpoint(CONTROLLERS, accept, limits, connections_of(self.security.policies[self._nodes]))]
 
     def secured(self) -> Secured | None:
         """The security of calls to other nodes."""
@@ -165,7 +187,13 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
     descriptors = _raise_descriptors()
     with contextlib.ExitStack() as stack:
         listeners = _Listeners(options, stack)
-        identity, _lock = _claim(options)
+        found = None
+        if _must_search(options):
+            with asyncio.Runner(loop_factory=_fast_loop()) as runner:
+                found = runner.run(_search(options, listeners))
+            if not isinstance(found, Found):
+                return found
+        identity, _lock = _claim(options, found)
         shares = divide(descriptors, len(listeners.bound), cluster=options.node_listen is not None)
         try:
             storage = FileStorage(options.data, descriptors=shares.files)
@@ -178,13 +206,14 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
             "advertised.listeners": write_listeners(listeners.advertised or listeners.bound),
             "log.dirs": str(options.data.absolute()),
         } | options.settings
-        broker = _broker(options, identity, storage, listeners, settings)
+        voters = _first_voters(options, identity, found)
+        broker = _broker(identity, voters, storage, listeners, settings, kept=kept_data(options.data))
         _follow_configs(broker, listeners.security)
         limits = _limits(broker, shares.clients)
 
         async def serve() -> BaseException | None:
             loop = asyncio.get_running_loop()
-            late = loop.call_later(LATE_S, _say, "warning", WAITING) if options.others else None
+            late = loop.call_later(LATE_S, _say, "warning", WAITING) if options.in_cluster else None
             server = Server(
                 broker,
                 storage,
@@ -258,18 +287,63 @@ def _limits(broker: Broker, most: int) -> Limits:
     )
 
 
-def _claim(options: Options) -> tuple[Identity, int]:
+def _is_controller(options: Options) -> bool:
+    return "controller" in options.settings.get("process.roles", "controller")
+
+
+def _must_search(options: Options) -> bool:
+    """A controller with data knows its cluster, and the others may need its vote. A broker asks each time, because controllers move."""
+    return bool(options.bootstrap_servers) and not (_is_controller(options) and (options.data / MARKER).exists())
+
+
+async def _search(options: Options, listeners: _Listeners) -> Found | BaseException | None:
+    """Ask the bootstrap servers for the cluster. None means that a signal has ended the wait."""
+    assert options.node_id is not None
+    known = check(options.data, options.node_id, options.cluster_id)
+    make = partial(
+        Discovery,
+        chance=SystemChance(),
+        servers=options.bootstrap_servers,
+        node_id=options.node_id,
+        controller=_is_controller(options),
+        cluster_id=options.cluster_id if known is None else known.cluster_id,
+        new_id=fresh_id(),
+    )
+    gc.enable()  # the wait has no limit
+    try:
+        return await search(make, listeners.while_searching(), _say, listeners.secured())
+    finally:
+        gc.disable()
+
+
+def _first_voters(options: Options, identity: Identity, found: Found | None) -> Mapping[int, Address] | None:
+    """The voters until the metadata log names others. Empty means only this node. None means that the log must name them."""
+    if found is not None:
+        return found.voters
+    voters = {node: (host, port) for node, host, port in options.voters or read_voters(identity.voters)}
+    return None if options.bootstrap_servers and not voters else voters
+
+
+def _claim(options: Options, found: Found | None) -> tuple[Identity, int]:
     """Claim the data directory for this process. Return the identity of the node, and the lock."""
+    if found is not None:
+        return claim(options.data, options.node_id, found.cluster_id, voters=write_voters(found.voters))
     if options.others and options.cluster_id is None and not (options.data / MARKER).exists():
         raise Refused("cluster.id is missing: all nodes of a cluster need the same one, for example cluster.id=orders")
     return claim(options.data, options.node_id, options.cluster_id)
 
 
 def _broker(
-    options: Options, identity: Identity, storage: FileStorage, listeners: _Listeners, settings: dict[str, str]
+    identity: Identity,
+    voters: Mapping[int, Address] | None,
+    storage: FileStorage,
+    listeners: _Listeners,
+    settings: dict[str, str],
+    *,
+    kept: bool,
 ) -> Broker:
-    """Create the broker for this directory. In a new cluster, the options name the first controllers."""
-    own = {node: (host, port) for node, host, port in options.voters}
+    """Create the broker for this directory."""
+    first = [Voter(node, bytes(16), [VoterEndpoint(CONTROLLERS, *address)]) for node, address in (voters or {}).items()]
     return Broker(
         storage,
         SystemChance(),
@@ -277,13 +351,11 @@ def _broker(
         cluster_id=identity.cluster_id,
         endpoint=listeners.first,
         listeners=listeners.registered(),
-        node_endpoint=own.get(identity.node_id, options.node_advertise or options.node_listen),
+        node_endpoint=(voters or {}).get(identity.node_id, listeners.for_nodes),
         settings=settings,
         directory_id=identity.directory_id,
-        voters=[
-            Voter(node, bytes(16), [VoterEndpoint(CONTROLLERS, host, port)]) for node, host, port in options.voters
-        ],
-        kept_data=kept_data(options.data),
+        voters=None if voters is None else first,
+        kept_data=kept,
     )
 
 
@@ -339,5 +411,4 @@ def _raise_descriptors() -> int:
 
 def _advertised(host: str) -> str:
     """The host in the advertised address. For a wildcard address it is the machine's name."""
-    wildcard = host in {"", "0.0.0.0", "::"}  # noqa: S104  # compared, not bound
-    return socket.gethostname() if wildcard else host
+    return socket.gethostname() if host in WILDCARDS else host

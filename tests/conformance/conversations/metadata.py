@@ -60,6 +60,7 @@ def versions_of_the_expected_node(talk: Talk) -> None:
     for expected in ((cluster, 1), (cluster, 2), ("other", 1), (cluster, -1), (None, 1)):
         answer = talk.quietly(ApiVersionsRequest("talk", "1.0", *expected), 5)
         levels = sorted([feature.name, feature.max_version_level] for feature in answer.finalized_features)
+        levels = [level for level in levels if level[0] != "kraft.version"]  # it depends on how Kafka was formatted
         talk.note("answer", [answer.error_code, bool(answer.api_keys), levels])
 
 

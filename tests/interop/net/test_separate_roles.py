@@ -98,7 +98,7 @@ def test_node_says_that_it_waits_for_the_other_controllers(tmp_path):
         log_dirs=tmp_path / "1" / "data",
     )
     node.launch()
-    wait_for(lambda: "waiting for the cluster: more than half of controller.quorum.voters must run" in node.log_text())
+    wait_for(lambda: "waiting for the cluster: more than half of the controllers must run" in node.log_text())
     assert node.stop() == 0
 
 

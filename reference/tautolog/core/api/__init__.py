@@ -112,8 +112,6 @@ CONTROLLER = (
 )
 
 OF_CONTROLLER = (
-    "alter_configs",
-    "incremental_alter_configs",
     "broker_registration",
     "broker_heartbeat",
     "alter_partition",
@@ -124,8 +122,16 @@ OF_CONTROLLER = (
 OF_MEMBERS = ("fetch", "api_versions", "vote", "begin_quorum_epoch", "end_quorum_epoch", "fetch_snapshot")
 """Requests of other nodes that any member of the metadata quorum answers."""
 
+OF_TOOLS = ("describe_cluster", "describe_configs", "describe_acls", "sasl_handshake", "sasl_authenticate")
+"""Requests of Kafka's tools with `--bootstrap-controller` (KIP-919) that any node answers."""
+
+CONFIG_CHANGES = ("alter_configs", "incremental_alter_configs")
+"""The node that gets such a request of a client does its own part. Only the active controller answers the part that it forwards."""
+
 OF_BROKERS = ("add_partitions_to_txn", "write_txn_markers", "list_offsets", "produce", *SHARE_STATES)
 """Requests of other nodes that any broker answers."""
+
+_OF_NODES = OF_CONTROLLER + CONFIG_CHANGES + OF_MEMBERS + OF_BROKERS + OF_TOOLS
 
 
 class Handler(NamedTuple):
@@ -155,7 +161,7 @@ def _handlers(names: tuple[str, ...]) -> Mapping[int, Handler]:
 
 def handlers(*, for_nodes: bool = False) -> Mapping[int, Handler]:
     """The supported APIs by key, for clients or for other nodes."""
-    return _handlers(CONTROLLER + (OF_CONTROLLER + OF_MEMBERS + OF_BROKERS if for_nodes else CLIENTS))
+    return _handlers(CONTROLLER + (_OF_NODES if for_nodes else CLIENTS))
 
 
 Table: TypeAlias = Mapping[tuple[int, int], Handle]
@@ -180,13 +186,13 @@ def for_controller() -> Table:
 
 @cache
 def for_nodes() -> Table:
-    """All requests that other nodes send."""
-    return _table(CONTROLLER + OF_CONTROLLER + OF_MEMBERS + OF_BROKERS)
+    """All requests on the listener for nodes."""
+    return _table(CONTROLLER + _OF_NODES)
 
 
-def refused(key: int) -> Message | ErrorCode | None:
+def refused(key: int, *, forwarded: bool) -> Message | ErrorCode | None:
     """Return the error of a node that is not the active controller; None if any node can answer."""
-    handler = _handlers(CONTROLLER + OF_CONTROLLER).get(key)
+    handler = _handlers(CONTROLLER + OF_CONTROLLER + (CONFIG_CHANGES if forwarded else ())).get(key)
     if handler is None:
         return None
     module = import_module(f"tautolog.core.messages.{handler.name}")

@@ -19,7 +19,7 @@ from tautolog.core.messages.alter_configs import (
     AlterConfigsResourceResponse,
     AlterConfigsResponse,
 )
-from tautolog.core.node import CONTROLLERS, Peer, Request
+from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
 
@@ -27,7 +27,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> AlterConfigsRespon
     """Try the security configs of this broker, and let the active controller replace the configs of each resource."""
     body = request.body
     assert isinstance(body, AlterConfigsRequest)
-    if peer.listener == CONTROLLERS:
+    if peer.forwarder is not None:
         responses = [_replace(broker, resource, validate_only=body.validate_only) for resource in body.resources]
         broker.controller.answer(request.token, AlterConfigsResponse(0, responses))
         return None

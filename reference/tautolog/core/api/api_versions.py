@@ -50,11 +50,11 @@ def handle(broker: Services, peer: Peer, request: Request) -> ApiVersionsRespons
     if version >= 3:
         answer.supported_features = [
             SupportedFeatureKey(name, lowest, highest)
-            for name, (lowest, highest) in features.SUPPORTED.items()
+            for name, (lowest, highest) in features.supported().items()
             if lowest or version >= _READS_LEVEL_0
         ]
         answer.finalized_features = [
-            FinalizedFeatureKey(name, level, level) for name, level in broker.image.features.items()
+            FinalizedFeatureKey(name, level, level) for name, level in features.finalized(broker.image).items()
         ]
         answer.finalized_features_epoch = broker.metadata.end_offset - 1
     return answer

@@ -1,6 +1,6 @@
 """DescribeCluster, versions 0-2: show the id, the controller and the brokers of the cluster (KIP-700).
 
-Only a controller can show the endpoints of the controllers (KIP-919).
+The listener for nodes shows the voters and the active controller instead (KIP-919). `--bootstrap-controller` of Kafka's tools needs this.
 """
 
 from __future__ import annotations
@@ -13,11 +13,12 @@ from tautolog.core.messages.describe_cluster import (
     DescribeClusterRequest,
     DescribeClusterResponse,
 )
-from tautolog.core.node import Peer, Request
+from tautolog.core.node import CONTROLLERS, Peer, Request
+from tautolog.core.quorum.discovery import CONTROLLER_ENDPOINTS
 from tautolog.core.services import Services
 
 BROKERS = 1
-CONTROLLERS = 2
+_TYPES = {BROKERS: "BROKER", CONTROLLER_ENDPOINTS: "CONTROLLER"}
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeClusterResponse:
@@ -25,12 +26,19 @@ def handle(broker: Services, peer: Peer, request: Request) -> DescribeClusterRes
     body = request.body
     assert isinstance(body, DescribeClusterRequest)
     wanted = body.endpoint_type if request.version >= 1 else BROKERS
-    if wanted == CONTROLLERS:
-        text = "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER"
-        return DescribeClusterResponse(0, ErrorCode.MISMATCHED_ENDPOINT_TYPE, text)
-    if wanted != BROKERS:
+    own = CONTROLLER_ENDPOINTS if peer.listener == CONTROLLERS else BROKERS
+    if wanted not in _TYPES:
         text = f"Unsupported endpoint type {wanted}"
         return DescribeClusterResponse(0, ErrorCode.UNSUPPORTED_ENDPOINT_TYPE, text)
+    if wanted != own:
+        text = f"The request was sent to an endpoint of type {_TYPES[own]}, but we wanted an endpoint of type {_TYPES[wanted]}"
+        error = ErrorCode.MISMATCHED_ENDPOINT_TYPE if request.version >= 1 else ErrorCode.INVALID_REQUEST
+        return DescribeClusterResponse(0, error, text)
+    operations = CLUSTER_OPERATIONS if body.include_cluster_authorized_operations else NOT_ASKED
+    if own == CONTROLLER_ENDPOINTS:
+        quorum = broker.quorum
+        leader_id = quorum.leader_id if quorum.leader_id in quorum.voters else -1
+        return DescribeClusterResponse(0, 0, None, own, broker.cluster_id, leader_id, _voters(broker), operations)
     brokers = [DescribeClusterBroker(*node) for node in nodes(broker, peer.listener, lambda node: not node.fenced)]
     if body.include_fenced_brokers:
         brokers += [
@@ -42,5 +50,15 @@ def handle(broker: Services, peer: Peer, request: Request) -> DescribeClusterRes
         cluster_id=broker.cluster_id,
         controller_id=controller_id(broker),
         brokers=brokers,
-        cluster_authorized_operations=CLUSTER_OPERATIONS if body.include_cluster_authorized_operations else NOT_ASKED,
+        cluster_authorized_operations=operations,
     )
+
+
+def _voters(broker: Services) -> list[DescribeClusterBroker]:
+    """The voters with the addresses that this node uses. Those in the log may be from before a move."""
+    quorum = broker.quorum
+    addresses = {
+        node_id: broker.node_endpoint if node_id == broker.node_id else quorum.address(node_id)
+        for node_id in quorum.voters.ids
+    }
+    return [DescribeClusterBroker(node_id, *address) for node_id, address in addresses.items() if address]

@@ -14,6 +14,7 @@ from tautolog.core.messages.describe_log_dirs import (
     DescribeLogDirsResult,
     DescribeLogDirsTopic,
 )
+from tautolog.core.metadata import cordons
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
@@ -35,6 +36,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> DescribeLogDirsRes
             described = topics.setdefault(name, DescribeLogDirsTopic(name, []))
             described.partitions.append(DescribeLogDirsPartition(index, size, lag, is_future_key=False))
     result = DescribeLogDirsResult(0, data_directory(broker.config), list(topics.values()))
+    result.is_cordoned = bool(cordons.entries(broker.config.text(cordons.CONFIG) or ""))
     return DescribeLogDirsResponse(0, ErrorCode.NONE, [result])
 
 

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import cast
 
+from tautolog.core.api.describe_log_dirs import data_directory
 from tautolog.core.configs import loggers
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.config_changes import Change, Operation, check_changes, unusable_security
@@ -23,7 +24,8 @@ from tautolog.core.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
-from tautolog.core.node import CONTROLLERS, Peer, Request
+from tautolog.core.metadata import cordons
+from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
 TWICE = Refusal(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once.")
@@ -33,7 +35,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> IncrementalAlterCo
     """Change the levels of this broker's loggers, and forward all other changes to the active controller."""
     body = request.body
     assert isinstance(body, IncrementalAlterConfigsRequest)
-    if peer.listener == CONTROLLERS:
+    if peer.forwarder is not None:
         responses = [_alter(broker, resource, validate_only=body.validate_only) for resource in body.resources]
         broker.controller.answer(request.token, IncrementalAlterConfigsResponse(0, responses))
         return None
@@ -65,9 +67,14 @@ def handle(broker: Services, peer: Peer, request: Request) -> IncrementalAlterCo
 
 
 def tried(broker: Services, kind: int, name: str, changes: Sequence[Change]) -> Refusal | None:
-    """Return a refusal if the changes have security configs that this broker cannot load."""
+    """Return a refusal if the changes have security configs that this broker cannot load, or cordon a directory that it lacks."""
     if kind != Resource.BROKER:
         return None
+    own = [data_directory(broker.config)] if name == str(broker.node_id) else []
+    for config, operation, text in changes:
+        adds = name and config == cordons.CONFIG and operation in {Operation.SET, Operation.APPEND}
+        if adds and (problem := cordons.problem(text or "", *own)):
+            return Refusal(ErrorCode.INVALID_REQUEST, problem)
     return unusable_security(broker.image, broker.config, broker.node_id, name, changes)
 
 

@@ -19,7 +19,7 @@ from tautolog.core.metadata.records import FeatureLevelRecord
 from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
-_QUORUM_LEVEL = ("kraft.version", 1)
+_QUORUM_LEVEL = (features.QUORUM, features.QUORUM_LEVEL)
 _UPGRADE = 1
 _DOWNGRADES = (2, 3)
 

@@ -1,6 +1,6 @@
 """Which values of configs Tautolog refuses, and which it accepts without an effect.
 
-An operator who sets `cordoned.log.dirs` relies on it: no new replica comes to this broker. A broker that stored the value and did nothing
+An operator who sets `remote.storage.enable` relies on it: old segments have a second copy. A broker that stored the value and did nothing
 would fail this operator much later. So a value that asks for durability, security, membership or placement that Tautolog does not give is
 refused. A value that asks for nothing, such as the default, is accepted, because Kafka's own files and tools set many of them.
 
@@ -51,12 +51,8 @@ class Rule(NamedTuple):
 RULES: Final[Mapping[str, Rule]] = {
     "assignors": Rule("Tautolog has the assignors uniform and range", {"uniform", "range"}.issuperset),
     "auto-join": Rule("a controller does not join the voters by itself; list it in controller.quorum.voters"),
-    "bootstrap-servers": Rule(
-        "a node finds its cluster only through controller.quorum.voters=ID@HOST:PORT,...", only_running=True
-    ),
     "cipher-suites": Rule("a choice of cipher suites is not supported; the defaults of Python's ssl apply"),
     "config-providers": Rule("Tautolog has no config providers, so it would take ${...} as the value itself"),
-    "cordoning": Rule("Tautolog would still place new replicas in this directory"),
     "delegation-tokens": Rule("Tautolog has no delegation tokens"),
     "java": Rule(_NO_JAVA),
     "java-logins": Rule(_NO_JAVA, _KAFKA_LOGINS.issuperset),

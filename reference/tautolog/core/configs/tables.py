@@ -226,7 +226,7 @@ log.cleaner.max.compaction.lag.ms|works|long|9223372036854775807|1..|medium|clus
 num.partitions|works|int|1|1..|medium
 log.dir|works|list|/tmp/kafka-logs|some|high
 log.dirs|works|list|~|some|high
-cordoned.log.dirs|refused cordoning|list|||medium|broker
+cordoned.log.dirs|works|list|||medium|broker
 log.segment.bytes|works|int|1073741824|1048576..|high|cluster
 log.roll.ms|works|long|~||high|cluster
 log.roll.hours|works|int|168|1..|high
@@ -299,7 +299,7 @@ transaction.abort.timed.out.transaction.cleanup.interval.ms|unused|int|10000|1..
 transaction.remove.expired.transaction.cleanup.interval.ms|works|int|3600000|1..|low
 transaction.two.phase.commit.enable|refused two-phase-commit|boolean|false||low
 controller.quorum.voters|works|list|||high
-controller.quorum.bootstrap.servers|refused bootstrap-servers|list|||high
+controller.quorum.bootstrap.servers|works|list|||high
 controller.quorum.election.timeout.ms|works|int|1000|0..|high
 controller.quorum.fetch.timeout.ms|works|int|2000|0..|high
 controller.quorum.election.backoff.max.ms|works|int|1000|0..|high

@@ -25,6 +25,7 @@ from tautolog.core.messages._base import Message
 from tautolog.core.messages.create_partitions import CreatePartitionsTopic
 from tautolog.core.messages.create_topics import CreatableTopic
 from tautolog.core.metadata import features
+from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.data_version import too_old
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.names import collision_key
@@ -58,7 +59,7 @@ class Draft(NamedTuple):
 
     records: list[MetadataRecord]
     values: list[bytes]
-    brokers: list[tuple[int, bool, bool]]
+    brokers: list[tuple[int, bool, bool, bool]]
 
 
 def not_controller(answer: type[Message]) -> Message | ErrorCode:
@@ -196,8 +197,11 @@ class Controller:
         yield RECORD * count  # for the write, so that it begins a slice
         return drafts
 
-    def _broker_states(self) -> list[tuple[int, bool, bool]]:
-        return [(one.epoch, one.fenced, one.in_controlled_shutdown) for one in self.image.brokers.values()]
+    def _broker_states(self) -> list[tuple[int, bool, bool, bool]]:
+        return [
+            (one.epoch, one.fenced, one.in_controlled_shutdown, is_cordoned(self.image, one.node_id))
+            for one in self.image.brokers.values()
+        ]
 
     def _topic_records(self, topic: CreatableTopic) -> list[MetadataRecord] | Refusal:
         return creation.topic_records(self.image, self.config, topic, self._fresh_id(), self.runtime.chance)

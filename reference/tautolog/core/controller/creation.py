@@ -17,6 +17,7 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.create_partitions import CreatePartitionsTopic
 from tautolog.core.messages.create_topics import CreatableReplicaAssignment, CreatableTopic
 from tautolog.core.metadata import names
+from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.image import Image, Partition, partition_record
 from tautolog.core.metadata.records import ConfigRecord, MetadataRecord, TopicRecord
 from tautolog.core.ports import Chance
@@ -104,11 +105,11 @@ def _partition_records(image: Image, topic_id: bytes, first: int, placed: list[l
 
 
 def _candidates(image: Image) -> list[Candidate]:
-    """The brokers that can get replicas: all except those in a controlled shutdown. Fenced brokers may come back."""
+    """The brokers that can get replicas: all except cordoned ones and those in a controlled shutdown. Fenced brokers may come back."""
     return [
         Candidate(broker.node_id, broker.rack, broker.fenced)
         for broker in image.brokers.values()
-        if broker.fenced or not broker.in_controlled_shutdown
+        if (broker.fenced or not broker.in_controlled_shutdown) and not is_cordoned(image, broker.node_id)
     ]
 
 
@@ -158,7 +159,8 @@ def _placement(image: Image, config: BrokerConfig, topic: CreatableTopic, chance
 def _place(image: Image, count: int, factor: int, chance: Chance) -> list[list[int]] | Refusal:
     candidates = _candidates(image)
     if all(candidate.fenced for candidate in candidates):
-        text = f"Unable to replicate the partition {factor} time(s): All brokers are currently fenced."
+        text = f"Unable to replicate the partition {factor} time(s): All brokers are currently fenced"
+        text += ", or have all their log directories cordoned." if len(candidates) < len(image.brokers) else "."
         return Refusal(ErrorCode.INVALID_REPLICATION_FACTOR, text)
     if factor > len(candidates):
         text = (
@@ -193,8 +195,8 @@ def _assigned(image: Image, topic: CreatableTopic) -> list[list[int]] | Refusal:
     return [seen[index].broker_ids for index in range(len(seen))]
 
 
-def check_replicas(image: Image, brokers: Sequence[int]) -> Refusal | None:
-    """Return a refusal if a manual list of replicas is invalid, or None."""
+def check_replicas(image: Image, brokers: Sequence[int], present: Sequence[int] = ()) -> Refusal | None:
+    """Return a refusal if a manual list of replicas is invalid, or None. The `present` replicas may stay on cordoned brokers."""
     code = ErrorCode.INVALID_REPLICA_ASSIGNMENT
     if not brokers:
         return Refusal(code, "The manual partition assignment includes an empty replica list.")
@@ -204,6 +206,11 @@ def check_replicas(image: Image, brokers: Sequence[int]) -> Refusal | None:
             return Refusal(code, text)
         if broker in brokers[:position]:
             return Refusal(code, f"The manual partition assignment includes the broker {broker} more than once.")
+        if broker not in present and is_cordoned(image, broker):
+            text = (
+                f"The manual partition assignment includes broker {broker}, but all its log directories are cordoned."
+            )
+            return Refusal(code, text)
     if not any(image.brokers[broker].active for broker in brokers):
         return Refusal(code, "All brokers specified in the manual partition assignment are fenced or in shutdown.")
     return None

@@ -218,7 +218,7 @@ class Partitions:
             if not partition.adding and not partition.removing:
                 return Refusal(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
             return _replaced(topic, index, rules, original, [], [])
-        refusal = check_replicas(self._controller.image, target)
+        refusal = check_replicas(self._controller.image, target, partition.replicas)
         if refusal is not None:
             return refusal
         factor = len(partition.replicas) - len(partition.removing)

@@ -22,6 +22,20 @@ SUPPORTED: Final = {
 }
 """The lowest and the highest level that this program supports."""
 
+QUORUM: Final = "kraft.version"
+QUORUM_LEVEL: Final = 1
+"""The voters are always in the metadata log (KIP-853). So this feature has one level, and no record of its own."""
+
+
+def supported() -> dict[str, tuple[int, int]]:
+    """All features with their lowest and highest level, as clients see them."""
+    return SUPPORTED | {QUORUM: (QUORUM_LEVEL, QUORUM_LEVEL)}
+
+
+def finalized(image: Image) -> dict[str, int]:
+    """The levels of the cluster, as clients see them."""
+    return image.features | {QUORUM: QUORUM_LEVEL}
+
 
 def switched_off(image: Image, name: str) -> str | None:
     """Return a sentence for the user if the cluster has switched this feature off."""
@@ -32,6 +46,8 @@ def switched_off(image: Image, name: str) -> str | None:
 
 def unsupported(image: Image, name: str, level: int) -> str | None:
     """Return a sentence for the user if this node or a registered broker does not support this level."""
+    if name == QUORUM:
+        return None if level == QUORUM_LEVEL else f"The quorum always has level {QUORUM_LEVEL}."
     if name not in SUPPORTED:
         return "Tautolog does not support this feature."
     ranges = {"The controller": SUPPORTED[name]}

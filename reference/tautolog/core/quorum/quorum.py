@@ -112,6 +112,8 @@ class Quorum(Member):
     def start(self) -> None:
         """Start with the data on the disk, and look for a leader. Raises `StorageError`."""
         content = self.log.open()
+        if not self.voters:
+            raise StorageError("its metadata log does not name the voters: set controller.quorum.voters")
         saved = state.load(self.runtime.storage)
         epoch = max(saved.epoch, self.log.last_epoch)
         self.election = saved if epoch == saved.epoch else ElectionState(epoch)

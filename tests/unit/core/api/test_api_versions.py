@@ -127,6 +127,7 @@ def test_new_cluster_has_the_highest_level_of_each_feature(world):
         "metadata.version": (33, 33),
         "eligible.leader.replicas.version": (1, 1),
         "group.version": (1, 1),
+        "kraft.version": (1, 1),
         "share.version": (2, 2),
         "streams.version": (1, 1),
         "transaction.version": (2, 2),

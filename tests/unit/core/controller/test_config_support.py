@@ -17,13 +17,6 @@ from tautolog.net.directory import Refused, claim
 from tautolog.net.options import combine
 
 REFUSED = [one for one in definitions.broker().values() if one.effect is Effect.REFUSED]
-SINGLE_NODE = {
-    "process.roles": "broker,controller",
-    "node.id": "1",
-    "listeners": "PLAINTEXT://:9092,CONTROLLER://:9093",
-    "controller.listener.names": "CONTROLLER",
-    "inter.broker.listener.name": "PLAINTEXT",
-}
 
 
 def change(world, configs, *, validate_only=False):
@@ -87,7 +80,7 @@ def test_running_broker_refuses_what_it_cannot_do(send, validate_only):
     world = WholeBroker()
     world.broker.config.try_security = lambda _config, names: f"cannot load {names[0]}"
     for name, value in {
-        "cordoned.log.dirs": "*",
+        "ssl.cipher.suites": "A",
         "listeners": "A://:1",
         "listener.name.a.ssl.key.location": "x",
     }.items():
@@ -99,12 +92,12 @@ def test_running_broker_refuses_what_it_cannot_do(send, validate_only):
 def test_stored_refused_value_causes_a_warning_and_blocks_nothing():
     world = WholeBroker()
     lines = notices(world)
-    world.controller.write([ConfigRecord(Resource.BROKER, "1", "cordoned.log.dirs", "*")])
+    world.controller.write([ConfigRecord(Resource.BROKER, "1", "ssl.provider", "*")])
     assert not change(world, {"message.max.bytes": "5"}).error_code
-    assert ["delete it: cordoned.log.dirs=* is refused" in line for line in lines] == [True]
+    assert ["delete it: ssl.provider=* is refused" in line for line in lines] == [True]
     world.restart()
-    assert not replace(world, {"cordoned.log.dirs": "*", "message.max.bytes": "6"}).error_code
-    assert not change(world, {"cordoned.log.dirs": None}).error_code
+    assert not replace(world, {"ssl.provider": "*", "message.max.bytes": "6"}).error_code
+    assert not change(world, {"ssl.provider": None}).error_code
 
 
 def test_log_names_the_configs_without_an_effect():
@@ -117,14 +110,6 @@ def test_log_names_the_configs_without_an_effect():
         "preallocate (topic orders)",
         "the unknown name no.such (broker 1)",
     ]
-
-
-def test_bootstrap_servers_may_name_only_the_node_itself(tmp_path):
-    name = "controller.quorum.bootstrap.servers"
-    assert combine(SINGLE_NODE | {name: "localhost:9093"}, tmp_path, None, None).node_id == 1
-    for servers in ("localhost:9093,localhost:9094", "other.example:9093"):
-        with pytest.raises(Refused, match="is not this node"):
-            combine(SINGLE_NODE | {name: servers}, tmp_path, None, None)
 
 
 def test_metadata_log_dir_must_be_the_data_directory(tmp_path):

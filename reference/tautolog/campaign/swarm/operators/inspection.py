@@ -39,6 +39,8 @@ class Question(NamedTuple):
     said: Callable[[Any], Any]
     known: Callable[[], Any]
     since: int = 0
+    of_controller: bool = False
+    """Whether it goes to the listener for nodes, as with `--bootstrap-controller`."""
 
 
 def _cluster(node: Any, _: Stream) -> Question:
@@ -50,11 +52,21 @@ def _cluster(node: Any, _: Stream) -> Question:
     )
 
 
+def _controllers(node: Any, _: Stream) -> Question:
+    return Question(
+        DescribeClusterRequest(endpoint_type=2),
+        lambda answer: [one.broker_id for one in answer.brokers],
+        lambda: list(node.quorum.voters.ids),
+        since=2,
+        of_controller=True,
+    )
+
+
 def _features(node: Any, _: Stream) -> Question:
     return Question(
         ApiVersionsRequest("tautolog", "1", node.cluster_id, node.node_id),
         lambda answer: [(one.name, one.max_version_level) for one in answer.finalized_features],
-        lambda: list(node.image.features.items()),
+        lambda: [*node.image.features.items(), ("kraft.version", 1)],
         since=3,
     )
 
@@ -231,7 +243,7 @@ def _logger(node: Any, _: Stream) -> Question:
 
 
 _QUESTIONS: Final = (
-    *(_cluster, _features, _metadata, _page, _moves, _quorum, _log_dirs, _logger),
+    *(_cluster, _controllers, _features, _metadata, _page, _moves, _quorum, _log_dirs, _logger),
     *(_producers, _group_list, _group, _group, _transaction_list, _transactions),
 )
 
@@ -249,7 +261,11 @@ class Inspection(Operator):
             return
         question = self.stream.pick(_QUESTIONS)(node, self.stream)
         before, began = _facts(question), _progress(node)
-        answer = yield from self.ask(broker, question.body, question.since)
+        if question.of_controller and self.scene.has_logins:
+            return
+        answer = yield from (self.ask_as_node if question.of_controller else self.ask)(
+            broker, question.body, question.since
+        )
         if isinstance(answer, Failure) or self.scene.node(broker) is not node or before is None:
             return
         if not error_of(answer) and (before, began) == (_facts(question), _progress(node)):

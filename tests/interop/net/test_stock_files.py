@@ -1,0 +1,111 @@
+"""Files in the style of Apache Kafka 4: they name the quorum with `controller.quorum.bootstrap.servers`, and have no cluster id."""
+
+import os
+from contextlib import ExitStack
+
+import pytest
+from click.testing import CliRunner
+
+from support.served import wait_for
+from tautolog.cli.main import tautolog
+from tautolog.local.ports import free_ports
+from tautolog.local.served import Served
+from tautolog.net.directory import MARKER, check, claim
+
+
+class Node(Served):
+    def __init__(self, folder, **settings):
+        folder.mkdir(exist_ok=True)
+        super().__init__(folder, settings | {"log_dirs": folder / "data", "controller_listener_names": "CONTROLLER"})
+
+    def command(self):
+        file = self.folder / "server.properties"
+        file.write_text(
+            "".join(f"{name.replace('_', '.')}={value}\n" for name, value in self.settings.items()), "utf-8"
+        )
+        return [*self.program, "serve", "--config", str(file)]
+
+
+def start(stack, nodes):
+    for node in nodes:
+        stack.callback(node.stop)
+        node.launch()
+    for node in nodes:
+        node.await_ready()
+
+
+def run(node, *arguments, text=None):
+    result = CliRunner().invoke(tautolog, [*arguments, "--bootstrap", node.bootstrap], input=text)
+    assert result.exit_code == 0, result.output
+    return result.output
+
+
+@pytest.mark.slow
+def test_three_nodes_found_one_cluster(tmp_path):
+    ports = free_ports(3)
+    nodes = [
+        Node(
+            tmp_path / str(number),
+            node_id=number,
+            listeners=f"PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}",
+            controller_quorum_bootstrap_servers=",".join(f"127.0.0.1:{port}" for port in ports),
+        )
+        for number, port in enumerate(ports, 1)
+    ]
+    with ExitStack() as stack:
+        start(stack, nodes)
+        run(nodes[0], "topic", "create", "orders", "--replication-factor", "3")
+        run(nodes[1], "produce", "orders", text="one\n")
+    assert len({check(node.data).cluster_id for node in nodes}) == 1
+    with ExitStack() as stack:
+        start(stack, nodes[1:])  # only the first start needs all of them
+        assert "orders" in run(nodes[2], "topic", "list")
+
+
+@pytest.mark.slow
+def test_brokers_without_a_listener_for_nodes_replicate(tmp_path):
+    (port,) = free_ports(1)
+    quorum = {"controller_quorum_bootstrap_servers": f"127.0.0.1:{port}"}
+    listeners = f"CONTROLLER://127.0.0.1:{port}"
+    controller = Node(tmp_path / "1", node_id=1, process_roles="controller", listeners=listeners, **quorum)
+    brokers = [
+        Node(tmp_path / name, node_id=name, process_roles="broker", listeners="PLAINTEXT://127.0.0.1:0", **quorum)
+        for name in "23"
+    ]
+    with ExitStack() as stack:
+        start(stack, [*brokers, controller])
+        run(brokers[0], "topic", "create", "orders", "--replication-factor", "2", "--config", "min.insync.replicas=2")
+        run(brokers[0], "produce", "orders", text="one\n")
+        assert run(brokers[1], "consume", "orders") == "one\n"
+        assert "kraft.version\t1\t1\t1" in run(brokers[1], "features")
+
+
+@pytest.mark.slow
+def test_node_that_reaches_nobody_writes_nothing_and_says_why(tmp_path):
+    own, other = free_ports(2)
+    node = Node(
+        tmp_path,
+        node_id=1,
+        listeners=f"PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{own}",
+        controller_quorum_bootstrap_servers=f"127.0.0.1:{own},127.0.0.1:{other}",
+    )
+    with ExitStack() as stack:
+        stack.callback(node.stop)
+        node.launch()
+        wait_for(lambda: f"127.0.0.1:{other} does not answer" in node.log_text())
+        assert node.stop() == 0
+    assert not (node.data / MARKER).exists()
+
+
+def test_directory_without_voters_does_not_become_a_cluster_of_its_own(tmp_path):
+    own, other = free_ports(2)
+    node = Node(
+        tmp_path,
+        node_id=1,
+        listeners=f"PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{own}",
+        controller_quorum_bootstrap_servers=f"127.0.0.1:{own},127.0.0.1:{other}",
+    )
+    os.close(claim(node.data)[1])
+    node.launch()
+    assert node.ended() == 74
+    assert "does not name the voters: set controller.quorum.voters" in node.log_text()
