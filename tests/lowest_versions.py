@@ -11,7 +11,7 @@ from pathlib import Path
 from tautolog.client.library import LOWEST
 
 ROOT = Path(__file__).parents[1]
-EXTRAS = "fast,redis,codecs,regex,oauth,prove,worker,testing"
+EXTRAS = "fast,redis,codecs,regex,oauth,schemas,prove,worker,testing"
 FIXTURES = ["tests/interop/testing/test_plugin.py", "-k", "do_not_import or own_topics"]
 """These work with any kafka-python."""
 OTHERS = [
@@ -20,6 +20,7 @@ OTHERS = [
     "tests/unit/modelcheck/test_model_commands.py",
     "tests/unit/worker",
     "tests/interop/cli",
+    "tests/interop/client/test_schemas.py",
     "tests/interop/console",
     "tests/interop/net/security",
     "tests/interop/worker",

@@ -5,20 +5,30 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import time
+from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
-from typing import Any, NoReturn
+from typing import Any, Final, NoReturn
 
 import click
 
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options, option_or_config
+from tautolog.cli.schemas import decoder_for, registry_option
 from tautolog.client import positions, records
 from tautolog.client.cluster import Cluster
-from tautolog.client.errors import ClientError
+from tautolog.client.errors import ClientError, Failed, InvalidInput, Warn
 from tautolog.client.link import CHANGE_MS, connect
-from tautolog.client.reading.fetching import Fetcher, Gaps
+from tautolog.client.reading.fetching import Fetched, Fetcher, Gaps
 from tautolog.client.reading.member import Member, committed_offsets
+from tautolog.client.schemas.decoder import Decoder
+from tautolog.client.schemas.registry import RegistryFailed, Undecodable
+from tautolog.text import count, json_text
+
+MOST_WARNINGS: Final = 10
+"""The number of keys, and of values, whose failed decoding is named."""
+RETRY_SECONDS: Final = 1.0
 
 
 @click.command()
@@ -52,6 +62,7 @@ from tautolog.client.reading.member import Member, committed_offsets
     show_default=True,
     help="With read_committed, leave out aborted records, and end before an open transaction.",
 )
+@registry_option
 @cluster_options
 def consume(
     topic: str,
@@ -65,8 +76,14 @@ def consume(
     limit: int | None,
     wanted: tuple[int, ...],
     isolation: str,
+    schema_registry: str | None,
 ) -> None:
-    """Print the records of TOPIC up to its current end, or with --follow without end."""
+    """Print the records of TOPIC up to its current end, or with --follow without end.
+
+    With --schema-registry, keys and values that name a schema are printed as JSON. A value that does not fit its schema is printed
+    as it is, and the exit code is 64. If the registry is down, the command stops before the record with exit code 1, or waits
+    with --follow.
+    """
     if text is not None and as_json:
         raise Usage("-f and --json cannot be combined: give one of them")
     # The group and the start in a file are those of its application. A commit there would take records away from it.
@@ -74,7 +91,10 @@ def consume(
     begin = option_or_config(cluster, "begin", "auto.offset.reset", from_file=False)
     isolation = option_or_config(cluster, "isolation", "isolation.level")
     position = positions.parse(begin, "--from")
-    write = _Writer(records.to_json if as_json else records.printer(text if text is not None else "%s\\n"), limit)
+    formatted = None if as_json else records.printer(text if text is not None else "%s\\n")
+    decoder = decoder_for(schema_registry, cluster)
+    decoding = None if decoder is None else _Decoding(decoder, formatted, cluster.warn)
+    write = _Writer(decoding or formatted or records.to_json, limit)
     committed = isolation == "read_committed"
     before = signal.signal(signal.SIGTERM, _end)
     try:
@@ -99,8 +119,10 @@ def consume(
                 fetcher.positions = positions.by_index(begins)
             else:
                 member.join(positions.by_index(begins))
-            _print(fetcher, member, write, follow=follow)
+            _print(fetcher, member, write, cluster.warn, follow=follow)
         gaps.fail_if_any()
+        if decoding is not None:
+            decoding.fail_if_any()
     except KeyboardInterrupt:
         write.flush()
     except BrokenPipeError:
@@ -116,6 +138,41 @@ def _end(_number: int, _frame: Any) -> None:
 
 def _stop(error: ClientError) -> NoReturn:
     raise type(error)(f"{error.message}; to continue after it, use tautolog group reset")
+
+
+class _Decoding:
+    """A printer that decodes the key and the value first. Without `formatted`, it prints JSON. Raises `RegistryFailed`."""
+
+    def __init__(self, decoder: Decoder, formatted: records.Printer | None, warn: Warn) -> None:
+        self._parts = {"key": decoder.key, "value": decoder.value}
+        self._formatted = formatted
+        self._warn = warn
+        self._undecodable = Counter[str]()
+
+    def __call__(self, record: Fetched) -> bytes:
+        fields: dict[str, str] = {}
+        reasons: dict[str, str] = {}
+        for part, decode in self._parts.items():
+            try:
+                if decoded := decode(getattr(record, part), record.headers):
+                    fields[part] = decoded.json
+                    fields[f"{part}_schema"] = json_text({"id": decoded.schema_id, "format": decoded.format})
+            except Undecodable as error:
+                reasons[part] = error.message
+                fields[f"{part}_error"] = json_text(error.message)
+        for part, reason in reasons.items():
+            self._undecodable[part] += 1
+            if self._undecodable[part] <= MOST_WARNINGS:
+                self._warn(f"the {part} at {record.topic}:{record.partition}:{record.offset} is not decoded: {reason}")
+        if self._formatted is None:
+            return records.to_json(record, fields)
+        texts: dict[str, Any] = {part: fields[part].encode() for part in self._parts if part in fields}
+        return self._formatted(record._replace(**texts))
+
+    def fail_if_any(self) -> None:
+        """Raise `InvalidInput` if a value was not decoded. A key does not count, because a binary number may look like an id."""
+        if number := self._undecodable["value"]:
+            raise InvalidInput(f"{count(number, 'value')} could not be decoded")
 
 
 class _Writer:
@@ -143,17 +200,30 @@ class _Writer:
         self._out.flush()
 
 
-def _print(fetcher: Fetcher, member: Member | None, out: _Writer, *, follow: bool) -> None:
+def _print(fetcher: Fetcher, member: Member | None, out: _Writer, warn: Warn, *, follow: bool) -> None:
     """Print until the end or the limit. A member commits each position, because control records are not printed."""
+    waits_for = None
     while not out.full:
         settled = member is None or member.settle(fetcher.positions)
         try:
             for record in fetcher.poll() if settled else ():
                 if not out.write(record):
                     break
+        except RegistryFailed as error:
+            fetcher.positions[record.partition] = record.offset  # it is not printed, so it must not be committed
+            _finish(fetcher, member, out)
+            place = f"{record.topic}:{record.partition}:{record.offset}"
+            if not (follow and error.temporary):
+                raise Failed(f"{error.message}; stopped before the record {place}") from None
+            if waits_for != error.message:
+                warn(f"{error.message}; waiting for it before the record {place}")
+            waits_for = error.message
+            time.sleep(RETRY_SECONDS)
+            continue
         except ClientError:
             _finish(fetcher, member, out)
             raise
+        waits_for = None
         _finish(fetcher, member, out)
         if settled and not follow and not fetcher.unfinished():
             return

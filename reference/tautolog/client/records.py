@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from tautolog.client import positions
@@ -112,8 +112,11 @@ def printer(text: str) -> Printer:
     return lambda record: b"".join(part if isinstance(part, bytes) else part(record) for part in parts)
 
 
-def to_json(record: Any) -> bytes:
-    """Return one record as a line of JSON. Headers are an object, or a list of pairs if a name occurs twice."""
+def to_json(record: Any, fields: Mapping[str, str] | None = None) -> bytes:
+    """Return one record as a line of JSON. Headers are an object, or a list of pairs if a name occurs twice.
+
+    `fields` are texts of JSON, which replace fields of the record or follow them.
+    """
     names = [name for name, _ in record.headers]
     headers: Any = [[name, _shown(value)] for name, value in record.headers]
     if len(set(names)) == len(names):
@@ -127,7 +130,10 @@ def to_json(record: Any) -> bytes:
         "value": _shown(record.value),
         "headers": headers,
     }
-    return json_text(document).encode() + b"\n"
+    if not fields:
+        return json_text(document).encode() + b"\n"
+    texts = {name: json_text(value) for name, value in document.items()} | dict(fields)
+    return b"{%s}\n" % ", ".join(f'"{name}": {text}' for name, text in texts.items()).encode()
 
 
 def _shown(data: bytes | None) -> Any:

@@ -50,6 +50,7 @@ QUICK = {
     "serve --set num.partitions=0": 64,
     "console --store memory:": 64,
     "console --store sqlite:///a": "worker",
+    "consume {name} --schema-registry http://{address}": "schemas",
     "work app:worker": "worker",
     "demo": "worker",
     "prove": "prove",

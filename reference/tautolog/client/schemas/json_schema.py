@@ -1,0 +1,44 @@
+"""Reads JSON, and checks it with jsonschema. A `$ref` finds only the references in the registry, and never opens an address."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from io import BytesIO
+from typing import Any, NoReturn
+from urllib.parse import urljoin
+
+from jsonschema import Draft7Validator
+from jsonschema.exceptions import best_match
+from jsonschema.validators import validator_for
+from referencing import Registry, Resource
+from referencing.jsonschema import DRAFT7
+
+from tautolog.client.schemas.registry import Schema
+
+
+def reader(schema: Schema) -> Callable[[BytesIO, BytesIO], tuple[Any, str | None]]:
+    """Return the function that reads a value of this schema. A schema without `$schema` has draft 7, as in the registry."""
+    root = json.loads(schema.text)
+    others = {name: _resource(json.loads(text)) for name, text in schema.references.items()}
+    # A `$ref` is relative to the `$id` of its schema, but the registry names a reference as it is written.
+    bases = ["", *(one.id() or "" for one in (_resource(root), *others.values()))]
+    resources = [(urljoin(base, name), one) for base in bases for name, one in others.items()]
+    validator = validator_for(root, Draft7Validator)(root, registry=Registry().with_resources(resources).crawl())
+
+    def read(_prefix: BytesIO, content: BytesIO) -> tuple[Any, str]:
+        text = content.read().decode()
+        value = json.loads(text, parse_constant=_refuse)
+        if (error := best_match(validator.iter_errors(value))) is not None:
+            raise ValueError(f"at {error.json_path}, {error.message}")
+        return value, text
+
+    return read
+
+
+def _resource(contents: Any) -> Resource[Any]:
+    return Resource.from_contents(contents, default_specification=DRAFT7)
+
+
+def _refuse(word: str) -> NoReturn:
+    raise ValueError(f"{word} is not JSON")

@@ -1,0 +1,127 @@
+"""Reads Protobuf without generated classes.
+
+A registry gives a schema as the text of a .proto file, or as a descriptor in Base64 if a client has registered it in this form.
+protoc compiles both, in a process of its own. Registries have some files built in, so a schema imports them without a reference:
+`google/protobuf/`, `google/type/` and `confluent/`.
+"""
+
+from __future__ import annotations
+
+import base64
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Callable, Iterable
+from io import BytesIO
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Final
+
+from google.protobuf import descriptor_pool, json_format, message_factory
+from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
+from google.type import date_pb2
+
+from tautolog.client.schemas.registry import Schema
+
+COMPILE_SECONDS: Final = 60.0
+_ROOT: Final = "tautolog-schema.proto"
+_BUILT_IN: Final = {"google/type": Path(date_pb2.__file__).parent, "confluent": Path(__file__).parent / "confluent"}
+_WARNING: Final = re.compile(r"(?m)^(WARNING:|W\d{4} |.*: warning: ).*")
+_MAP_ENTRY: Final = re.compile(r"\boption\s+map_entry\s*=\s*true\b")
+_MARK: Final = "no_standard_descriptor_accessor"
+"""A registry may write a map as a message with the option `map_entry`, which protoc refuses in a text. This option stands in for it."""
+
+
+def reader(schema: Schema) -> Callable[[BytesIO, BytesIO], tuple[Any, str | None]]:
+    """Return the function that reads a message of this schema, in the JSON mapping of Protobuf with the names of the schema."""
+    pool = descriptor_pool.DescriptorPool()
+    for file in _compile({**schema.references, _ROOT: schema.text}):
+        _restore_maps(file.message_type)
+        pool.Add(file)
+    root = file
+    # Java does not count the entry type of `map<K, V>` as a nested message, but the serializers that work on descriptors do.
+    count_entries = _is_descriptor(schema.text) or bool(_MAP_ENTRY.search(schema.text))
+
+    def read(prefix: BytesIO, content: BytesIO) -> tuple[Any, None]:
+        indexes = [_varint(prefix) for _ in range(_varint(prefix))] or [0]
+        name = _name(root, indexes, entries=count_entries) or _name(root, indexes, entries=not count_entries)
+        if name is None:
+            raise ValueError(f"the schema has no message at the indexes {indexes}")
+        message = message_factory.GetMessageClass(pool.FindMessageTypeByName(name)).FromString(content.read())
+        if not message.IsInitialized():
+            raise ValueError(f"it lacks {', '.join(message.FindInitializationErrors())}")
+        value = json_format.MessageToDict(
+            message, always_print_fields_with_no_presence=True, preserving_proto_field_name=True, descriptor_pool=pool
+        )
+        return value, None
+
+    return read
+
+
+def _is_descriptor(text: str) -> bool:
+    return re.fullmatch(r"[A-Za-z0-9+/]+=*", text) is not None
+
+
+def _compile(texts: dict[str, str]) -> Any:
+    """Return the descriptors of the root and of its imports. Each comes after its own imports."""
+    with TemporaryDirectory(prefix="tautolog-") as temporary:
+        folder, compiled = Path(temporary), FileDescriptorSet()
+        places: dict[str, Path] = {}
+        for number, (name, text) in enumerate(texts.items()):
+            if _is_descriptor(text):
+                compiled.file.append(FileDescriptorProto.FromString(base64.b64decode(text)))
+                compiled.file[-1].name = name
+            elif not name or "=" in name or os.pathsep in name:
+                raise ValueError(f"protoc cannot import a file with the name {name!r}")
+            else:
+                places[name] = folder / str(number)  # a name from the registry never becomes a path on the disk
+                places[name].write_text(_MAP_ENTRY.sub(f"option {_MARK} = true", text), encoding="utf-8")
+        (folder / "in").write_bytes(compiled.SerializeToString())
+        command = [sys.executable, "-P", "-m", "grpc_tools.protoc", "--include_imports", _ROOT]
+        command += [f"--descriptor_set_in={folder / 'in'}", f"--descriptor_set_out={folder / 'out'}"]
+        command += [f"--proto_path={name}={path}" for name, path in (*places.items(), *_BUILT_IN.items())]
+        try:
+            done = subprocess.run(command, capture_output=True, timeout=COMPILE_SECONDS, check=False)  # noqa: S603  # no shell
+        except subprocess.TimeoutExpired:
+            raise TimeoutError("protoc did not end in time") from None
+        if done.returncode < 0:
+            raise ChildProcessError(f"protoc was ended by signal {-done.returncode}")
+        if done.returncode:
+            errors = _WARNING.sub("", done.stderr.decode(errors="replace"))
+            raise ValueError(errors.replace(f"{folder}{os.sep}", "file "))
+        return FileDescriptorSet.FromString((folder / "out").read_bytes()).file
+
+
+def _restore_maps(messages: Iterable[Any]) -> None:
+    for message in messages:
+        if getattr(message.options, _MARK) and [field.name for field in message.field] == ["key", "value"]:
+            message.options.map_entry = True
+        _restore_maps(message.nested_type)
+
+
+def _name(file: Any, indexes: list[int], *, entries: bool) -> str | None:
+    """Return the full name of the message type at these indexes. `entries` says whether the entry types of maps are counted."""
+    names, messages = [file.package], file.message_type
+    for index in indexes:
+        counted = [one for one in messages if entries or not one.options.map_entry]
+        if index >= len(counted) or counted[index].options.map_entry:
+            return None
+        names.append(counted[index].name)
+        messages = counted[index].nested_type
+    return ".".join(filter(None, names))
+
+
+def _varint(stream: BytesIO) -> int:
+    """Read a number that is not negative, in Kafka's zigzag encoding."""
+    number = 0
+    for shift in range(0, 35, 7):
+        byte = stream.read(1)
+        if not byte:
+            raise EOFError
+        number |= (byte[0] & 0x7F) << shift
+        if byte[0] < 0x80 and not number & 1:
+            return number >> 1
+        if byte[0] < 0x80:
+            break
+    raise ValueError("the indexes of its message type are invalid")

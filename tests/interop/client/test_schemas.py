@@ -1,0 +1,319 @@
+"""The decoder and `consume --schema-registry`, with a registry on this machine. The bytes follow the specifications."""
+
+import base64
+import json
+import socket
+from decimal import Decimal
+
+import pytest
+from click.testing import CliRunner
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+
+from support.observed import write
+from support.raw_client import RawClient
+from support.schema_registry import ORDER, TEA, mock_registry
+from tautolog.cli.main import tautolog
+from tautolog.client.errors import InvalidInput
+from tautolog.client.schemas.decoder import Decoder
+from tautolog.client.schemas.registry import Registry, RegistryFailed, Undecodable, UnknownSchema
+from tautolog.core.records.record import Record
+
+
+@pytest.fixture(scope="module")
+def shared_registry():
+    with mock_registry() as found:
+        yield found
+
+
+@pytest.fixture
+def registry(shared_registry, monkeypatch):
+    monkeypatch.setattr("tautolog.client.schemas.registry.PAUSE_SECONDS", 0)
+    shared_registry.asked.clear()
+    yield shared_registry
+    shared_registry.login = shared_registry.answer = None
+
+
+@pytest.fixture
+def decoder(registry):
+    return Decoder(Registry(registry.url))
+
+
+@pytest.fixture
+def closed_url():
+    with socket.socket() as bound:  # it does not listen, so it refuses
+        bound.bind(("127.0.0.1", 0))
+        yield f"http://127.0.0.1:{bound.getsockname()[1]}"
+
+
+def record_of(name, **fields):
+    return {"type": "record", "name": name, "fields": [{"name": key, "type": kind} for key, kind in fields.items()]}
+
+
+def test_schema_is_asked_for_once(registry, decoder):
+    prefix = registry.add(ORDER)
+    for _ in range(2):
+        assert decoder.value(prefix + TEA)[1:] == ("AVRO", {"id": 7, "item": "tea"}, '{"id": 7, "item": "tea"}')
+        with pytest.raises(UnknownSchema, match="no schema 16777216"):
+            decoder.value(b"\0\1\0\0\0")
+    assert len(registry.asked) == 2
+
+
+@pytest.mark.parametrize("data", [None, b"", b"plain", b"\0\0\1", (42).to_bytes(8), b"\1" * 40])
+def test_other_bytes_name_no_schema(registry, decoder, data):
+    assert (decoder.value(data), registry.asked) == (None, [])
+
+
+def test_key_with_an_unknown_id_is_a_plain_key(decoder):
+    assert decoder.key((1_767_323_045_000).to_bytes(8)) is None
+
+
+def test_header_names_the_schema(registry, decoder):
+    guid = b"\1" + registry.add(ORDER).rjust(16, b"\0")
+    assert decoder.value(TEA, [("__value_schema_id", guid)]).value["id"] == 7
+    assert decoder.key(TEA, [("__value_schema_id", guid)]) is None
+    with pytest.raises(Undecodable, match="header"):
+        decoder.key(TEA, [("__key_schema_id", guid[:9])])
+
+
+@pytest.mark.parametrize(
+    ("schema", "content", "text"),
+    [
+        ('"bytes"', b"\xff\0", '"/wA="'),
+        ('"string"', b"\x02\x1b", r'"\u001b"'),
+        ('"float"', b"\0\0\xc0\x7f", '"NaN"'),
+        ({"type": "int", "logicalType": "date"}, b"\x02", '"1970-01-02"'),
+        ({"type": "long", "logicalType": "timestamp-millis"}, b"\x02", '"1970-01-01T00:00:00.001000+00:00"'),
+        ({"type": "long", "logicalType": "timestamp-millis"}, b"\xfe" + b"\xff" * 8 + b"\1", str(2**63 - 1)),
+        ({"type": "bytes", "logicalType": "decimal", "precision": 4, "scale": 2}, b"\x04\x07\xc6", '"19.90"'),
+        (ORDER | {"fields": [{"name": "default", "type": "int", "default": None}]}, b"\x02", '{"default": 1}'),
+    ],
+)
+def test_avro_becomes_json(registry, decoder, schema, content, text):
+    assert decoder.value(registry.add(schema) + content).json == text
+
+
+def test_avro_references_are_followed_also_after_a_soft_deletion(registry, decoder):
+    amount = {"type": "bytes", "logicalType": "decimal", "precision": 4, "scale": 2}
+    registry.add(record_of("shop.Money", amount=amount), subject="money & more")
+    registry.deleted.add("/subjects/money & more/versions/1")
+    for name in ("Paid", "Refunded"):
+        registry.add(record_of(f"shop.{name}", sum="Money"), subject=name, references={"shop.Money": "money & more"})
+    names = {"shop.Paid": "Paid", "shop.Refunded": "Refunded"}
+    prefix = registry.add(list(names), references=names)
+    assert decoder.value(prefix + b"\x02\x04\x07\xc6").value == {"sum": {"amount": Decimal("19.90")}}
+
+
+LIST = record_of("List", next=["null", "List"])
+
+
+@pytest.mark.parametrize(
+    ("schema", "kind", "content", "reason"),
+    [
+        (ORDER, None, TEA[:-1], "ends too early"),
+        (ORDER, None, TEA + b"x", "1 of its bytes are left over"),
+        (ORDER, None, b"\x0e\x02\xff", "utf-8"),
+        (ORDER, None, b"\x0e" + b"\xfe" * 8 + b"\x7f", "does not fit"),
+        (["null", "int"], None, b"\x08", "a branch"),
+        pytest.param(LIST, None, b"\x02" * 1_000_000, "nested too deeply", id="deep Avro"),
+        ({"type": "array", "items": record_of("Empty", a="null")}, None, b"\xfe" * 8 + b"\x7f", "have no content"),
+        ({"type": "nothing"}, None, b"", "cannot be used"),
+        ("<a/>", "XML", b"", "unknown format XML"),
+        ({"required": ["id"]}, "JSON", b"{}", "'id' is a required property"),
+        ({}, "JSON", b"NaN", "not JSON"),
+        pytest.param({}, "JSON", b"[" * 1_000_000, "nested too deeply", id="deep JSON"),
+        ('import "missing.proto";', "PROTOBUF", b"\0", "missing.proto: File not found"),
+    ],
+)
+def test_wrong_bytes_and_schemas_are_undecodable(registry, decoder, schema, kind, content, reason):
+    with pytest.raises(Undecodable, match=reason):
+        decoder.value(registry.add(schema, kind) + content)
+
+
+def test_missing_reference_is_named_and_a_circle_ends(registry, decoder):
+    with pytest.raises(Undecodable, match="version 1 of the subject gone"):
+        decoder.key(registry.add(ORDER, references={"a": "gone"}) + TEA)
+    tree = {"items": {"$ref": "tree"}, "type": "array"}
+    assert decoder.value(registry.add(tree, "JSON", subject="t", references={"tree": "t"}) + b"[[]]").value == [[]]
+
+
+def test_json_keeps_its_numbers_and_is_checked_with_its_references(registry, decoder):
+    registry.add({"type": "number"}, "JSON", subject="price")
+    schema = {"$id": "https://shop.test/order.json", "properties": {"price": {"$ref": "price.json"}}}
+    prefix = registry.add(schema, "JSON", references={"price.json": "price"})
+    written = '{\n "price" : 19.90,\n "a, \\"b":"\u202e"\n}'.encode()
+    assert decoder.value(prefix + written).json == r'{"price": 19.90, "a, \"b": "\u202e"}'
+    with pytest.raises(Undecodable, match=r"at \$.price, 'x' is not of type"):
+        decoder.value(prefix + b'{"price": "x"}')
+
+
+def test_json_schema_opens_no_address(registry, decoder):
+    prefix = registry.add({"$ref": f"{registry.url}/elsewhere"}, "JSON")
+    with pytest.raises(Undecodable, match="elsewhere"):
+        decoder.value(prefix + b"1")
+    assert "/elsewhere" not in registry.asked
+
+
+SHOP = """
+syntax = "proto3";
+package shop;
+import "common/money.proto";
+import "confluent/meta.proto";
+import "google/protobuf/timestamp.proto";
+import "google/type/date.proto";
+message Order {
+  int64 order_id = 1 [(confluent.field_meta) = {doc: "x"}];
+  common.Money price = 2;
+  google.protobuf.Timestamp at = 3;
+  google.type.Date day = 4;
+}
+message Cart {
+  map<string, int32> counts = 1;
+  message Item { string name = 1; }
+}
+"""
+MONEY = """
+syntax = "proto2";
+package common;
+message Money {
+  required int32 cents = 1;
+  repeated RatesEntry rates = 2;
+  message RatesEntry { option map_entry = true; optional string key = 1; optional int32 value = 2; }
+}
+"""
+
+
+def test_protobuf_with_references_built_in_files_and_nested_types(registry, decoder):
+    registry.add(MONEY, "PROTOBUF", subject="common/money.proto")
+    prefix = registry.add(SHOP, "PROTOBUF", references={"common/money.proto": "common/money.proto"})
+    order = decoder.value(
+        prefix + b"\0" + b"\x08\x07" + b"\x12\x09\x08\x05\x12\x05\x0a\x01a\x10\x02" + b"\x1a\x02\x08\x01"
+    )
+    assert order.value == {"order_id": "7", "price": {"cents": 5, "rates": {"a": 2}}, "at": "1970-01-01T00:00:01Z"}
+    assert decoder.value(prefix + b"\0").value == {"order_id": "0"}
+    for indexes in (b"\x04\x02\x00", b"\x04\x02\x02"):  # without and with the entry type of the map
+        assert decoder.value(prefix + indexes + b"\x0a\x03tea").value == {"name": "tea"}
+    header = [("__value_schema_id", prefix + b"\x02\x02")]
+    assert decoder.value(b"\x0a\x05\x0a\x01a\x10\x02", header).value == {"counts": {"a": 2}}
+    for content, reason in (
+        (b"", "ends too early"),
+        (b"\x01", "indexes"),
+        (b"\x02\x04", "no message at"),
+        (b"\0\x12\x09", "Error parsing"),
+        (b"\0\x12\0", "lacks price.cents"),
+    ):
+        with pytest.raises(Undecodable, match=reason):
+            decoder.value(prefix + content)
+
+
+def test_protobuf_as_a_descriptor(registry, decoder):
+    registry.add(MONEY, "PROTOBUF", subject="money")
+    field = {"name": "price", "number": 1, "type": "TYPE_MESSAGE", "type_name": ".common.Money", "label": 1}
+    imports = ["money.proto", "google/protobuf/timestamp.proto"]
+    file = FileDescriptorProto(name="a.proto", dependency=imports, message_type=[{"name": "A", "field": [field]}])
+    text = base64.b64encode(file.SerializeToString()).decode()
+    prefix = registry.add(text, "PROTOBUF", references={"money.proto": "money"})
+    assert decoder.value(prefix + b"\0\x0a\x02\x08\x05").value == {"price": {"cents": 5, "rates": {}}}
+
+
+@pytest.mark.parametrize(
+    ("answer", "temporary", "reason"),
+    [
+        ((503, b""), True, "not available"),
+        ((429, b""), True, "not available"),
+        ((401, b""), False, "needs a login"),
+        ((404, {"error_code": 404}), False, "does not answer as a schema registry"),
+        ((200, b"<html>"), False, "does not answer as a schema registry"),
+        ((200, {"schema": "{}", "references": [1]}), False, "does not answer as a schema registry"),
+    ],
+)
+def test_failure_of_the_registry_does_not_blame_the_record(registry, decoder, answer, temporary, reason):
+    data = registry.add(ORDER) + TEA
+    registry.answer = answer
+    with pytest.raises(RegistryFailed, match=reason) as caught:
+        decoder.key(data)
+    assert caught.value.temporary is temporary
+    registry.answer = None
+    assert decoder.key(data).value["id"] == 7
+
+
+def test_failed_registry_gets_a_pause_and_known_schemas_still_work(registry, decoder, monkeypatch):
+    monkeypatch.setattr("tautolog.client.schemas.registry.PAUSE_SECONDS", 1000)
+    known, new = registry.add(ORDER) + TEA, registry.add(ORDER) + TEA
+    decoder.value(known)
+    registry.answer = (500, b"")
+    for _ in range(3):
+        with pytest.raises(RegistryFailed):
+            decoder.value(new)
+    assert (decoder.value(known).value["id"], len(registry.asked)) == (7, 2)
+
+
+def test_next_address_is_asked_and_no_message_has_the_password(registry, closed_url):
+    registry.login, data = b"ann:s3cr@t", registry.add(ORDER) + TEA
+    right = registry.url.replace("//", "//ann:s3cr%40t@")
+    assert Decoder(Registry(f"{closed_url},{right}/")).value(data).value["id"] == 7
+    for url, reason in ((closed_url, "does not answer: Connection refused"), (registry.url, "refuses this login")):
+        with pytest.raises(RegistryFailed, match=reason) as caught:
+            Decoder(Registry(url.replace("//", "//ann:s3cr@"))).value(data)
+        assert "s3cr" not in caught.value.message
+
+
+@pytest.mark.parametrize(
+    "url", ["a:8081", "ftp://a", "http://", "http://a:x", "http://u:1/s3cr@a", "http://a/?b", "http://a b"]
+)
+def test_wrong_address_is_refused(url):
+    with pytest.raises(InvalidInput, match=r"is not http\[s\]://") as caught:
+        Registry(url)
+    assert "s3cr" not in caught.value.message
+
+
+@pytest.fixture
+def consume(broker, registry, request):
+    """Write the values to a new topic, and return the function that reads it."""
+
+    def prepare(*values, key=None):
+        topic = request.node.name
+        with RawClient(broker.address) as client:
+            client.create(topic, configs={"retention.ms": "-1"})
+            write(client, topic, [Record(number, 5, key, value, []) for number, value in enumerate(values)])
+        command = ["consume", topic, "--bootstrap", broker.bootstrap, "--schema-registry", registry.url]
+        return lambda *more: CliRunner().invoke(tautolog, [*command, *more])
+
+    return prepare
+
+
+def test_consume_prints_json_and_names_a_value_that_does_not_fit(registry, consume):
+    registry.login, prefix = b"ann:secret", registry.add(ORDER)
+    run = consume(prefix + TEA, prefix + b"\x0e", b"plain", None, key=registry.add('"string"') + b"\x02k")
+    result = run("--json", "-X", "basic.auth.user.info=ann:secret")
+    good, bad, plain, null = map(json.loads, result.stdout.splitlines())
+    assert (good["key"], good["value"]) == ("k", {"id": 7, "item": "tea"})
+    assert good["value_schema"] == {"id": int.from_bytes(prefix), "format": "AVRO"}
+    assert (bad["value"].encode(), "does not fit" in bad["value_error"]) == (prefix + b"\x0e", True)
+    assert (plain["value"], null["value"], "value_schema" in plain) == ("plain", None, False)
+    assert (result.exit_code, ":0:1 is not decoded" in result.stderr) == (64, True)
+    registry.login = None
+    result = run("-c1", "-f", "%k=%s")
+    assert (result.exit_code, result.stdout) == (0, '"k"={"id": 7, "item": "tea"}')
+
+
+def test_consume_commits_no_record_that_the_registry_kept_it_from(registry, consume):
+    run = consume(b"plain", registry.add(ORDER) + TEA)
+    registry.answer = (503, b"")
+    result = run("--group", "decoding", "--partition", "0")
+    assert (result.exit_code, result.stdout, "not available" in result.stderr) == (1, "plain\n", True)
+    registry.answer = None
+    assert run("--group", "decoding", "--partition", "0").stdout == '{"id": 7, "item": "tea"}\n'
+
+
+def test_follow_waits_for_the_registry(registry, consume, monkeypatch):
+    def recover(_warning):
+        registry.answer = None
+
+    run = consume(b"plain", registry.add(ORDER) + TEA, b"last")
+    registry.answer = (401, b"")
+    assert run("--follow").exit_code == 1
+    registry.answer = (503, b"")
+    monkeypatch.setattr("tautolog.cli.consume.RETRY_SECONDS", 0)
+    monkeypatch.setattr("tautolog.cli.printing.problem", recover)
+    result = run("--follow", "-c3")
+    assert (result.exit_code, result.stdout) == (0, 'plain\n{"id": 7, "item": "tea"}\nlast\n')
