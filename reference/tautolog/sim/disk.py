@@ -321,8 +321,8 @@ class SimDisk:
         self.system.faults.append(DiskFault("misdirect", pattern, after, times))
 
     def heal(self) -> None:
-        """Cancel all faults that have not happened yet."""
-        self.system.faults.clear()
+        """Cancel all faults that have not happened yet, except the sporadic ones."""
+        self.system.faults[:] = [fault for fault in self.system.faults if fault.sporadic is not None]
 
     def wipe(self) -> None:
         """Replace the disk by an empty one."""

@@ -28,6 +28,8 @@ class DiskFault:
     number: int = errno.EIO
     where: Callable[[bytes], int | None] | None = None
     """For bit rot on read: the position of the flipped bit in the data. None spares this read."""
+    sporadic: Callable[[], bool] | None = None
+    """Decides for each call whether it fails. Such a fault stays until it is removed."""
 
 
 class DiskFaults(list[DiskFault]):
@@ -42,6 +44,10 @@ class DiskFaults(list[DiskFault]):
             operation = "append" if final_name(node.name) == node.name else "replace"
         for fault in self:
             if fault.operation == operation and fnmatchcase(path_of(node), fault.pattern):
+                if fault.sporadic is not None:
+                    if fault.sporadic():
+                        return fault
+                    continue
                 if fault.after:
                     fault.after -= 1
                     continue

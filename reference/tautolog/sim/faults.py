@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import attrs
 
+from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.core.node import CONTROLLERS
 from tautolog.core.ports import StorageError
 from tautolog.core.quorum.quorum import Quorum
@@ -20,6 +21,7 @@ from tautolog.core.quorum.records import VoterEndpoint
 from tautolog.core.quorum.voter_changes import add_voter, remove_voter
 from tautolog.sim import damage
 from tautolog.sim.disk import Operation
+from tautolog.sim.disk_faults import DiskFault
 from tautolog.sim.machine import Machine
 from tautolog.sim.network import Link
 from tautolog.sim.process import Process, State
@@ -31,6 +33,9 @@ OPTIONAL: Final = {"on": "", "skip": 0, "delay_us": 0, "lasting": False, "repair
 """The fields that a plan has only if they differ from these values. So the checksums of plans without them stay the same."""
 LASTING: Final = ("kill", "power-off", "cut", "cut-one-way", "isolate")
 """The kinds of faults that can last."""
+_COORDINATORS: Final = ("groups", "transactions", "share_coordinator")
+_OWN_LOGS: Final = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC, "dlq.*")
+"""The topics that the brokers write themselves."""
 
 
 @attrs.frozen
@@ -292,6 +297,16 @@ def _add_voter(world: World, fault: Fault) -> None:
                 add_voter(quorum, None, joining.node_id, joining.directory_id, [endpoint])
 
 
+def _reload(world: World, fault: Fault) -> None:
+    """The broker does this after an exception in a coordinator."""
+    process = world.processes.get(fault.target[0])
+    if isinstance(process, ServerProcess) and process.is_serving and process.server is not None:
+        node = process.node
+        coordinator = getattr(node, _COORDINATORS[fault.amount % len(_COORDINATORS)], None)
+        if coordinator is not None:
+            process.loop.call_soon(process.server.driver.step, lambda _: node.after(0, coordinator.reload))
+
+
 # clocks
 
 
@@ -345,6 +360,27 @@ def _failing(*operations: Operation) -> Act:
 
 def _end_disk_errors(world: World, fault: Fault) -> None:
     _machine(world, fault).disk.heal()
+
+
+@attrs.frozen
+class _Odds:
+    """Equal faults have equal odds, so the end of a fault finds what its begin has added."""
+
+    world: World = attrs.field(eq=False)
+    fault: Fault
+
+    def __call__(self) -> bool:
+        return self.world.choices.stream("character/own-writes").happens(10_000 * self.fault.amount)
+
+
+def _refuse_own_writes(world: World, fault: Fault) -> None:
+    faults = _machine(world, fault).disk.system.faults
+    faults += (DiskFault("append", f"{topic}-*.log", 0, 1, sporadic=_Odds(world, fault)) for topic in _OWN_LOGS)
+
+
+def _accept_own_writes(world: World, fault: Fault) -> None:
+    faults = _machine(world, fault).disk.system.faults
+    faults[:] = [one for one in faults if one.sporadic != _Odds(world, fault)]
 
 
 def _rot_reads(world: World, fault: Fault) -> None:
@@ -421,6 +457,11 @@ _KINDS: Final = (
     Kind("wipe", "process", "power off, and an empty disk at the start", _wipe, _power_on),
     Kind("remove-voter", "cluster", "the controller removes it from the voters of the metadata quorum", _remove_voter, _nothing, lasts_ms=(0, 0)),
     Kind("add-voter", "cluster", "the controller adds it to the voters, with the disk that it has now", _add_voter, _nothing, lasts_ms=(0, 0)),
+    Kind(
+        "reload", "cluster",
+        "a coordinator forgets its state and loads it again, as after an exception; `amount` is 0 for groups, 1 for transactions, 2 for share states",
+        _reload, _nothing, (0, 2), (0, 0),
+    ),
     Kind("clock-drift", "clock", "`amount` parts per million fast", _drift, _end_drift, (-200_000, 200_000)),
     Kind("clock-forward", "clock", "the time of day is set `amount` ms ahead", _step_clock, _nothing, (1, 3_000_000)),
     Kind("clock-back", "clock", "the time of day is set back by -`amount` ms", _step_clock, _nothing, (-3_000_000, -1)),
@@ -428,6 +469,10 @@ _KINDS: Final = (
     Kind("disk-stall", "disk", "no sync ends before the fault does", _stalled_disk, _end_stalled_disk, lasts_ms=(500, 5000)),
     Kind("disk-full", "disk", "room for `amount` bytes more", _full_disk, _end_full_disk, (0, 5000)),
     Kind("write-error", "disk", "the next `amount` appends and replacements fail and change nothing", _failing("append", "replace"), _end_disk_errors, (1, 20)),
+    Kind(
+        "coordinator-write-error", "disk", "`amount` percent of the appends to the logs of coordinators and dead letters fail",
+        _refuse_own_writes, _accept_own_writes, (5, 100),
+    ),
     Kind("read-error", "disk", "the next `amount` reads fail", _failing("read"), _end_disk_errors, (1, 20)),
     Kind("truncate-error", "disk", "the next `amount` truncations fail", _failing("truncate"), _end_disk_errors, (1, 5)),
     Kind("remove-error", "disk", "the next `amount` removals of files fail", _failing("remove"), _end_disk_errors, (1, 5)),

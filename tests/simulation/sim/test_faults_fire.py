@@ -3,6 +3,7 @@
 import pytest
 
 from support.sim_lab import BROKER, Lab
+from tautolog.core.errors import ErrorCode
 from tautolog.core.ports import StorageError
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Seeded
@@ -311,6 +312,36 @@ def test_write_error_refuses_the_record_and_is_undone(lab):
     assert lab.sent(producer, b"refused").outcome == "fail"
     assert lab.sent(producer, b"next").offset == 1
     assert lab.read_all() == [b"warm up", b"next"]
+
+
+@covers("coordinator-write-error")
+def test_coordinator_write_error_refuses_commits_and_no_records(lab):
+    producer = lab.producer()
+    lab.sent(producer, b"warm up")
+    coordinator = group_coordinator(lab)
+    lab.fault("coordinator-write-error", BROKER, for_ms=1000, amount=100)
+    lab.fault("read-error", BROKER, for_ms=0)  # its end must not end the other fault
+    assert lab.sent(producer, b"passes").outcome == "ok"
+    assert coordinator.journal.write("group", [(b"key", None)]) is ErrorCode.COORDINATOR_NOT_AVAILABLE
+    lab.run(1000)
+    assert coordinator.journal.write("group", [(b"key", None)]) is ErrorCode.NONE
+
+
+def group_coordinator(lab):
+    consumer = lab.consumer(group_id="group")
+    consumer.act(consumer.node.subscribe, ["orders"])
+    coordinator = lab.broker.node.groups
+    lab.until(lambda: "group" in coordinator.groups)
+    return coordinator
+
+
+@covers("reload")
+def test_reload_builds_the_groups_again_in_the_same_process(lab):
+    coordinator = group_coordinator(lab)
+    before = coordinator.groups["group"]
+    lab.fault("reload", BROKER)
+    lab.run(10)
+    assert (coordinator.groups["group"] is before, lab.broker.runs) == (False, 1)
 
 
 @covers("read-error")

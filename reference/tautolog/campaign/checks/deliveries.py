@@ -16,9 +16,10 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.share_acknowledge import ShareAcknowledgeRequest
 from tautolog.core.messages.share_fetch import ShareFetchRequest
 from tautolog.core.ports import Instant
-from tautolog.core.share.batches import FINISHED, Batch, RecordState, Stored
+from tautolog.core.share.batches import FINISHED, NO_OFFSET, Batch, RecordState, Stored
 from tautolog.core.share.in_flight import Acknowledged, Answer, Changes, InFlight, Lock, LogBatch, Request
 from tautolog.core.share.leader import SharePartition
+from tautolog.core.share.records import Key
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
 from tautolog.sim.guarantees import Guarantee
 
@@ -35,7 +36,10 @@ class _Model:
     """Observes the records in flight of one share-partition."""
 
     def __init__(self, node: Node, shared: SharePartition, live: InFlight) -> None:
-        self._node, self._live = node, live
+        self._node, self._shared, self._live = node, shared, live
+        self._leader_epoch = shared.partition.leader_epoch if shared.current else -1
+        self.answer = ErrorCode.NONE
+        """The result of the last write."""
         self.name = f"share group {shared.key.group_id} in {shared.partition.topic}-{shared.key.partition}"
         self.failed = False
         """Whether an acknowledgement could not be stored. That gives records back, also to a member without a session."""
@@ -51,6 +55,13 @@ class _Model:
 
     def _fail(self, text: str) -> NoReturn:
         self._node.fail(f"{self.name}: {text}", Guarantee.SHARED_RECORDS)
+
+    def _check_leader(self) -> None:
+        partition = self._shared.partition
+        if not partition.leads or partition.leader_epoch != self._leader_epoch:
+            self._fail(
+                f"the records in flight of leader epoch {self._leader_epoch} are used in {partition.leader_epoch}"
+            )
 
     def _compare(self, wanted: dict[int, _Record], cause: str) -> None:
         """The start offset passes exactly the records that are finished and stored."""
@@ -75,6 +86,7 @@ class _Model:
     def _acquire(
         self, acquire: Callable[..., list[Batch]], request: Request, log: Sequence[LogBatch], now_ms: int
     ) -> list[Batch]:
+        self._check_leader()
         wanted, end = self._records(), self._live.end_offset
         acquired = acquire(request, log, now_ms)
         wanted |= dict.fromkeys(range(end, self._live.end_offset), _Record())
@@ -101,6 +113,7 @@ class _Model:
         batches: Sequence[Acknowledged],
         now_ms: int,
     ) -> Changes | ErrorCode:
+        self._check_leader()
         before, live = self._records(), self._live
         wanted, possible = dict(before), all(one.last_offset < live.end_offset for one in batches)
         for first, last, answers in batches if possible else ():
@@ -121,6 +134,8 @@ class _Model:
         return result
 
     def _settle(self, settle: Callable[..., None], number: int, now_ms: int, *, stored: bool) -> None:
+        if stored and self.answer:
+            self._fail(f"a write counts as stored after {self.answer.name}")
         wanted = self._records()
         for run in self._live.runs:
             if run.write == number and run.before is not None:
@@ -145,6 +160,33 @@ class _Model:
         return changes
 
 
+def _find(node: Node, find: Callable[[Key], Any], key: Key) -> Any:
+    """A fetch meets the present limits of its group, and no record that is deleted."""
+    shared = find(key)
+    if isinstance(shared, SharePartition) and (live := shared.in_flight) is not None:
+        limits = node.broker.share_fetches.leader.limits(key.group_id)
+        if live.start_offset < shared.partition.log_start_offset or live.limits != limits:
+            node.fail(f"share group {key.group_id} uses a former log start offset or former limits", Guarantee.PROGRESS)
+    return shared
+
+
+def _acknowledge(
+    node: Node, acknowledge: Callable[..., None], key: Key, member_id: str, batches: Any, then: Callable[..., None]
+) -> None:
+    """Only a renewal needs no write. Records below the start offset may be finished only in memory."""
+    at_once = all(set(batch.answers) == {Answer.RENEW} for batch in batches)
+    returned = False
+
+    def confirm(error: ErrorCode) -> None:
+        if not (error or returned or at_once):
+            text = f"share group {key.group_id} confirms the answers of {member_id} without a write"
+            node.fail(text, Guarantee.CONFIRMED_IS_COMMITTED)
+        then(error)
+
+    acknowledge(key, member_id, batches, confirm)
+    returned = True
+
+
 class Deliveries(Rule):
     """Checks the share-partitions and the share sessions of each leader, and the epochs in each share coordinator."""
 
@@ -166,7 +208,12 @@ class Deliveries(Rule):
             return live
 
         def read(read: Callable[..., Any], key: Any, leader_epoch: int) -> Any:
-            state = read(key, leader_epoch)
+            before, state = coordinator._states.get(key), read(key, leader_epoch)
+            if isinstance(state, Stored) and before is not None and leader_epoch < before.leader_epoch:
+                node.fail(
+                    f"the former leader of epoch {leader_epoch} reads a state of {key.group_id}",
+                    Guarantee.SHARED_RECORDS,
+                )
             if isinstance(state, Stored) and (stored := coordinator._states[key].leader_epoch) != leader_epoch:
                 text = f"the leader of epoch {leader_epoch} reads a state of {key.group_id}, but that of {stored} may write it"
                 node.fail(text, Guarantee.SHARED_RECORDS)
@@ -182,9 +229,33 @@ class Deliveries(Rule):
                     )
             return error
 
-        around(node.broker.share_fetches.leader, "begin", begin)
+        def initialize(initialize: Callable[..., ErrorCode], key: Any, state_epoch: int, start: int) -> ErrorCode:
+            before, error = coordinator._states.get(key), initialize(key, state_epoch, start)
+            after = coordinator._states.get(key)
+            if before is not None and after is not None and after != before:
+                late = 0 <= state_epoch < before.state_epoch or (state_epoch, start) == (before.state_epoch, NO_OFFSET)
+                if error or late or after.leader_epoch != before.leader_epoch:
+                    text = f"an initialization in epoch {state_epoch} changes the state {before} of {key.group_id} to {after}"
+                    node.fail(text, Guarantee.SHARED_RECORDS)
+            return error
+
+        leader = node.broker.share_fetches.leader
+        around(leader, "begin", begin)
+        around(leader, "find", partial(_find, node))
+        around(leader, "acknowledge", partial(_acknowledge, node))
+        around(leader, "_written", partial(self._written, node))
+        around(coordinator, "initialize", initialize)
         around(coordinator, "read", read)
         around(coordinator, "write", write)
+
+    def _written(
+        self, node: Node, written: Callable[..., None], shared: SharePartition, queue: Any, error: ErrorCode
+    ) -> None:
+        model = self._models[shared]
+        model.answer = error
+        written(shared, queue, error)
+        if error and error is not ErrorCode.COORDINATOR_NOT_AVAILABLE and shared.current and not shared.writes:
+            node.fail(f"{model.name} keeps its state after {error.name}", Guarantee.SHARED_RECORDS)
 
     def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002  # at any time
         """Note the connections that end."""

@@ -3,7 +3,7 @@
 * A member id is given out once. Generations and epochs in the log only grow, and a member gets only a committed assignment.
 * A heartbeat, a SyncGroup and a commit succeed only for a current member.
 * A timer removes a member only after its session timeout or its rebalance timeout.
-* A member of a consumer group loses a partition only when it has said that it no longer owns it.
+* A member of a consumer or streams group loses a partition or an active task only when it has said that it no longer owns it.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from tautolog.campaign.checks.owners import (
     partition_name,
     partitions_have_one_owner,
 )
+from tautolog.campaign.checks.targets import owned_by_sender
 from tautolog.core.configs import effective
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.errors import ErrorCode
@@ -34,6 +35,7 @@ from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import Group
 from tautolog.core.groups.loading import read_key
 from tautolog.core.groups.records import GroupKey, group_key
+from tautolog.core.groups.streams.tasks import ACTIVE
 from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from tautolog.core.messages.heartbeat import HeartbeatRequest
 from tautolog.core.messages.join_group import JoinGroupRequest
@@ -112,7 +114,7 @@ class Members(Rule):
             known = self._revoking.get((group, body.member_id))
             if known is None or known[0] is not current:
                 partitions_have_one_owner(node.broker, self._moved)
-                if isinstance(body, ConsumerGroupHeartbeatRequest) and self._before and body.member_epoch > 0:
+                if isinstance(body, _HEARTBEATS) and self._before and body.member_epoch > 0:
                     _is_released(node, body, self._before, current)
                 if known is not None and current.revoking and known[0].revoking:
                     self._revoking[group, body.member_id] = current, known[1]
@@ -138,7 +140,12 @@ class Members(Rule):
         if isinstance(body, _HEARTBEATS) and body.member_epoch > 0 and answer.member_epoch < body.member_epoch:
             text = f"{what}: the epoch of {body.member_id} goes back from {body.member_epoch} to {answer.member_epoch}"
             node.fail(text, Guarantee.UNIQUE_IDS)
-        if not isinstance(body, SyncGroupRequest) and getattr(body, "member_epoch", 0) >= 0:
+        # While a coordinator loads, it accepts a classic heartbeat without a look at the group.
+        if (
+            not isinstance(body, SyncGroupRequest)
+            and getattr(body, "member_epoch", 0) >= 0
+            and (self in asked.notes or isinstance(body, _HEARTBEATS))
+        ):
             self._heard_ms[node, body.group_id, body.member_id] = asked.at_ms
 
     def _silent_ms(self, node: Node, group: Group, member_id: str) -> int | None:
@@ -150,7 +157,11 @@ class Members(Rule):
     ) -> None:
         silent_ms = self._silent_ms(node, group, member.member_id)
         absent = member.join is None and group.state is GroupState.PREPARING_REBALANCE
-        if absent or member.member_id in group.pending_syncs:
+        if node.step == "wake" and not member.is_new and (member.join or member.sync):
+            text = f"group {group.group_id} removes {member.member_id}, which waits for the others"
+            node.fail(text, Guarantee.NO_EARLY_EXPIRY)
+        # A static member that misses a rebalance stays until its session ends.
+        if (absent and member.instance_id is None) or member.member_id in group.pending_syncs:
             waited_ms = node.now_ms - self._rebalance_ms.get(group, 0)
             # When the last other member is gone or the delay of a new group ends, the rebalance ends early.
             silent_ms = None if waited_ms >= member.rebalance_timeout_ms or group.initial else silent_ms
@@ -177,11 +188,13 @@ class Members(Rule):
         node.fail(text, Guarantee.NO_EARLY_EXPIRY)
 
 
-def _is_released(node: Node, body: ConsumerGroupHeartbeatRequest, before: Assignment, after: Assignment) -> None:
+def _is_released(node: Node, body: Any, before: Assignment, after: Assignment) -> None:
     """A request without a list of partitions says that the member owns the same ones as before."""
     lost = {*before.assigned, *before.revoking} - {*after.assigned, *after.revoking}
-    if body.topic_partitions is not None:
-        lost &= {(topic.topic_id, index) for topic in body.topic_partitions for index in topic.partitions}
+    if isinstance(body, StreamsGroupHeartbeatRequest):
+        lost = {task for task in lost if task[0].startswith(ACTIVE)}
+    if (owned := owned_by_sender(body)) is not None:
+        lost &= owned
     if lost:
         text = (
             f"group {body.group_id} frees {partition_name(node.broker, min(lost))}, which {body.member_id} still owns"

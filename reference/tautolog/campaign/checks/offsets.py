@@ -7,17 +7,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from tautolog.campaign.checks.confirmations import coordinator_log
 from tautolog.campaign.checks.logs import Entry
-from tautolog.campaign.checks.observer import Asked, Node, Observer, Replica, Rule
+from tautolog.campaign.checks.observer import Asked, Node, Observer, Replica, Rule, around
+from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.subscription import topics_of
 from tautolog.core.groups.epoch_group import EpochGroup
+from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import CONSUMER, CommittedOffset, Group
 from tautolog.core.groups.loading import read_key
 from tautolog.core.groups.records import OffsetKey, offset_key, read_offset
+from tautolog.core.groups.share.group import ShareGroup
+from tautolog.core.groups.streams.group import StreamsGroup
+from tautolog.core.groups.streams.tasks import task
 from tautolog.core.messages.delete_groups import DeleteGroupsRequest
 from tautolog.core.messages.offset_commit import OffsetCommitRequest
 from tautolog.core.messages.offset_delete import OffsetDeleteRequest
@@ -33,6 +39,39 @@ class CommittedOffsets(Rule):
     """Compares the answers about offsets with the records."""
 
     requests = (OffsetCommitRequest, OffsetFetchRequest)
+
+    def watch(self, node: Node) -> None:
+        """A member with an epoch uses offsets only as their present owner. Unlike `fences`, this also sees transactions and threads."""
+        groups = node.broker.groups
+
+        def check_fetch(check: Callable[..., ErrorCode], group_id: str, member_id: str | None, epoch: int) -> ErrorCode:
+            error, group = check(group_id, member_id, epoch), groups.groups.get(group_id)
+            if isinstance(group, ExclusiveGroup) and member_id:
+                current = group.assignments.get(member_id)
+                if bool(error) == (current is not None and current.epoch == epoch):
+                    text = f"group {group_id} answers the OffsetFetch of {member_id} in epoch {epoch} with {error.name}"
+                    node.fail(text, Guarantee.FENCED_MEMBER)
+            return error
+
+        def check_commit(
+            check: Callable[..., ErrorCode], version: int, group_id: str, epoch: int, member_id: str, *others: Any
+        ) -> ErrorCode:
+            error, group = check(version, group_id, epoch, member_id, *others), groups.groups.get(group_id)
+            if not error and isinstance(group, ExclusiveGroup) and (current := group.assignments.get(member_id)):
+                since = {**current.revoking, **current.assigned}
+                for part in others[-1]:
+                    owned = part
+                    if isinstance(group, StreamsGroup):
+                        owned = task(group.configured.readers.get(part[0], ""), part[1])
+                    if not since.get(owned, 0) <= epoch <= current.epoch:
+                        text = (
+                            f"group {group_id} accepts a commit of {member_id} from epoch {epoch}, when it was no owner"
+                        )
+                        node.fail(text, Guarantee.FENCED_MEMBER)
+            return error
+
+        around(groups.offsets, "check_fetch", check_fetch)
+        around(groups.offsets, "check_commit", check_commit)
 
     def handled(self, node: Node, asked: Asked) -> None:
         """Remember the ends of the logs. An answer is checked only if they are the same later, and no topic has changed."""
@@ -111,6 +150,18 @@ class OffsetExpiry(Rule):
         super().__init__(observer)
         self._deleting: dict[Asked, list[str]] = {}
 
+    def watch(self, node: Node) -> None:
+        """Check each group that is deleted."""
+
+        def delete(delete: Callable[[Group], ErrorCode], group: Group) -> ErrorCode:
+            waits = isinstance(group, ShareGroup) or (isinstance(group, ClassicGroup) and group.pending_joins)
+            asked = any(group.group_id in names for names in self._deleting.values())
+            if group.offsets or getattr(group, "members", None) or (waits and not asked):
+                node.fail(f"group {group.group_id} is deleted, but still needed", Guarantee.NO_EARLY_EXPIRY)
+            return delete(group)
+
+        around(node.broker.groups, "_delete", delete)
+
     def received(self, node: Node, asked: Asked) -> None:  # noqa: ARG002  # any coordinator may get the request
         """A request to delete allows tombstones until it is answered."""
         body = asked.body
@@ -138,6 +189,10 @@ class OffsetExpiry(Rule):
             node.fail(f"{what}, although a member reads this topic", Guarantee.COMMITTED_OFFSETS)
         if any(key.group_id in names for names in self._deleting.values()):
             return
+        if key in broker.groups.offsets.open:
+            node.fail(f"{what}, although an open transaction replaces it", Guarantee.NO_EARLY_EXPIRY)
+        if isinstance(group, ClassicGroup) and group.members and group.state is not GroupState.STABLE:
+            node.fail(f"{what} during a rebalance", Guarantee.NO_EARLY_EXPIRY)
         since_ms = committed.timestamp_ms
         if isinstance(group, ClassicGroup) and group.protocol_type and not group.members:
             since_ms = since_ms if group.state_since_ms is None else group.state_since_ms
@@ -152,4 +207,6 @@ def _reads(group: Group, topic: str) -> bool:
         stable = group.protocol_type == CONSUMER and group.state is GroupState.STABLE
         metadata = [member.metadata(group.protocol_name) for member in group.members.values()]
         return stable and any(topic in (topics_of(one) or ()) for one in metadata)
-    return isinstance(group, EpochGroup) and any(topic in member.topics for member in group.members.values())
+    if isinstance(group, StreamsGroup):
+        return bool(group.members) and any(topic in part.source_topics for part in group.topology.subtopologies)
+    return isinstance(group, EpochGroup) and any(topic in group.topics_of(one) for one in group.members.values())

@@ -15,6 +15,7 @@ import attrs
 from tautolog.campaign.checks.observer import Node, Observer, Replica, Rule, around
 from tautolog.core.backlog import RETRY_MS
 from tautolog.core.controller import partitions
+from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.log import work
@@ -77,6 +78,13 @@ class Progress(Rule):
             self._heartbeats[node, body.broker_id] = self._heartbeats.get((node, body.broker_id), 0) + 1
             return heartbeat(body, *rest)
 
+        def write(write: Callable[..., ErrorCode], *arguments: Any) -> ErrorCode:
+            error = write(*arguments)
+            self._clocks[node].disturbed |= bool(error)  # a coordinator reports only the first write that fails
+            return error
+
+        for coordinator in (node.broker.groups, node.broker.transactions):
+            around(coordinator.journal, "write", write)
         around(node.broker.brokers, "heartbeat", heartbeat)
         around(node.broker.partitions, "_balance", partial(self._balance, node))
 
@@ -122,7 +130,7 @@ class Progress(Rule):
         if clock.working_ms < clock.looked_ms + _EVERY_MS or (wake_ms is not None and wake_ms <= node.now_ms):
             return
         clock.looked_ms = clock.working_ms
-        full = node.disk.capacity is not None  # a coordinator reports only the first write that fails
+        full = node.disk.capacity is not None
         if full or clock.disturbed or (clock.syncs and node.now_ms - clock.syncs[0][1] > _SLOW_SYNC_MS):
             clock.disturbed, clock.due = False, {}
         self._check_requests(node)

@@ -9,10 +9,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, NamedTuple
 
+from tautolog.campaign.checks import targets
 from tautolog.campaign.checks.fences import HEARTBEATS, owned_in, serves, unclaimed
 from tautolog.campaign.checks.observer import Asked, Node, Observer, Rule, around
+from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.subscription import topics_of
 from tautolog.core.groups.consumer.group import ConsumerGroup
@@ -20,6 +23,8 @@ from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import LEFT, LEFT_FOR_A_MOMENT, Assignment, MemberState
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import CONSUMER
+from tautolog.core.groups.share.group import ShareGroup
+from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from tautolog.core.messages.join_group import JoinGroupRequest
 from tautolog.core.messages.leave_group import LeaveGroupRequest
@@ -63,6 +68,8 @@ class ClassicRebalances(Rule):
                 self._replying.add(node.asked[token])
 
         around(node.broker.groups.journal, "reply", reply)
+        for name in ("join", "sync", "heartbeat"):
+            around(node.broker.groups.membership._classic_members, name, partial(_in_consumer_group, node, name))
 
     def received(self, node: Node, asked: Asked) -> None:
         """An answer may be created while the group is half changed, so the group is checked before the next step."""
@@ -125,6 +132,21 @@ class ClassicRebalances(Rule):
                 node.fail(f"{text}, not {wanted} and {group.protocol_name}", Guarantee.ONE_OWNER)
 
 
+def _in_consumer_group(node: Node, name: str, call: Callable[..., Any], group: ConsumerGroup, body: Any) -> Any:
+    """A classic member of a consumer group has a time limit exactly while it owes a JoinGroup or a SyncGroup."""
+    answer = call(group, body)
+    error, groups = getattr(answer, "error_code", answer), node.broker.groups
+    member_id = answer.member_id if name == "join" else body.member_id
+    owes = error == ErrorCode.REBALANCE_IN_PROGRESS or (name == "join" and not error)
+    judged = (owes or (name == "sync" and not error)) and groups.groups.get(group.group_id) is group
+    if judged and owes != ((group.group_id, member_id) in groups.heartbeats.steps):
+        text = (
+            f"after a {name} of {member_id}, group {group.group_id} has {'no' if owes else 'still a'} rebalance timeout"
+        )
+        node.fail(text, Guarantee.PROGRESS)
+    return answer
+
+
 def _parked(group: ClassicGroup) -> list[Any]:
     return [one.token for member in group.members.values() for one in (member.join, member.sync) if one is not None]
 
@@ -147,6 +169,10 @@ def _of_classic_group(group: ClassicGroup, now_ms: int) -> Iterator[str]:
     if not group.pending_syncs.keys() <= group.members.keys():
         yield "waits for the SyncGroup of a former member"
     for one in members:
+        if state in _FORMED and one.is_new:
+            yield f"{one.member_id} still counts as new, so its session ends while it waits"
+        if state is GroupState.COMPLETING_REBALANCE and one.sync is None and one.member_id not in group.pending_syncs:
+            yield f"does not wait for the SyncGroup of {one.member_id}"
         if one.join is None and one.session_deadline_ms > now_ms + one.session_timeout_ms:
             yield f"the session of {one.member_id} lasts longer than its timeout"
         if state in _FORMED and group.protocol_name not in dict(one.protocols):
@@ -187,7 +213,12 @@ class Reconciliation(Rule):
         if after is not None and body.member_epoch >= 0:
             if answer.member_epoch != after.epoch:
                 problems.append(f"it is told the epoch {answer.member_epoch}, not {after.epoch}")
-            if not isinstance(body, StreamsGroupHeartbeatRequest):
+            if isinstance(body, StreamsGroupHeartbeatRequest):
+                # a thread that names its tasks also learns them again after a lost answer
+                known = targets.owned_by_sender(body) if answer.active_tasks is None else targets.named_tasks(answer)
+                if (set(before.assigned if before else ()) if known is None else known) != set(after.assigned):
+                    problems.append("it is not told its tasks")
+            else:
                 told = set(before.assigned) if before and body.member_epoch else None
                 if answer.assignment is not None:
                     topics = answer.assignment.topic_partitions
@@ -220,9 +251,18 @@ def _of_sender(
     if body.member_epoch < 0:
         if (after and after.epoch) != (None if body.member_epoch == LEFT else LEFT_FOR_A_MOMENT):
             yield "the member has not left as it has asked"
+        elif before is not None and after is not None and after.assigned != before.assigned:
+            yield "the member has left for a moment, but does not keep its partitions"
         return
-    if after is None or isinstance(body, StreamsGroupHeartbeatRequest):
+    if after is None:
         return
+    if isinstance(group, StreamsGroup):
+        yield from targets.of_streams_group(node.broker, group, body, after)
+        return
+    if isinstance(group, ShareGroup):
+        yield from targets.of_share_group(node.broker, group, body.member_id)
+    elif isinstance(group, ConsumerGroup):
+        yield from targets.of_patterns(node.broker, group)
     names = body.subscribed_topic_names
     if names is not None and set(names) != set(group.members[body.member_id].topics):
         yield "the member does not get its subscription"

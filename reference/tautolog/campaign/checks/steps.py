@@ -12,6 +12,7 @@ from tautolog.campaign.checks.controller import Decisions
 from tautolog.campaign.checks.deliveries import Deliveries
 from tautolog.campaign.checks.fences import MemberFences, ProducerFences
 from tautolog.campaign.checks.groups import GroupRecords, Members
+from tautolog.campaign.checks.journals import GroupChanges, Journals
 from tautolog.campaign.checks.membership import Lifecycles, Roles
 from tautolog.campaign.checks.metadata import Publishing, VoterSets
 from tautolog.campaign.checks.observer import Observer
@@ -42,6 +43,8 @@ RULES: Final = (
     Sequences,
     Transactions,
     Members,
+    Journals,
+    GroupChanges,
     GroupRecords,
     CommittedOffsets,
     OffsetExpiry,

@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
+from tautolog.core.journal import RELOAD_AGAIN_MS
 from tautolog.sim.choices import Stream
 from tautolog.sim.faults import FAULTS, Fault
 from tautolog.sim.work import charge_work
@@ -193,18 +194,21 @@ class _Drawing:
         if self._mix.focus in focused and (len(self._brokers) > 1 or self._mix.focus is Focus.GROUPS):
             scenes += self._subset(focused[self._mix.focus]) * 3
         yield from self._background()
+        yield from self._coordinator_trouble()
         if self._mix.focus is Focus.QUORUM and len(self._brokers) > 1:
             yield from stream.pick([self._lost_change, self._left_behind])(
                 self._first_ms + stream.below(self._timeout_ms)
             )
-        count = stream.between(3, 9)
+        # a group needs a coordinator that runs for a while, and `_coordinator_trouble` has added faults
+        count = stream.between(1, 5) if self._mix.focus is Focus.GROUPS else stream.between(3, 9)
         for number in range(count):
             # The last scene begins early enough for its consequences.
             share_ms = (self._last_ms - self._timeout_ms - self._first_ms) // count
             yield from stream.pick(scenes)(self._first_ms + number * share_ms + stream.below(max(share_ms, 1)))
         for _ in range(stream.between(1, 2)):  # whatever the scenes are, some state is restored
             yield from self._outage(self._any_time())
-        if Feature.GROUP_EXPIRY in self._mix:  # offsets stay for a minute at least
+        jumps = (3 if self._mix.focus is Focus.GROUPS else 1) * (Feature.GROUP_EXPIRY in self._mix)
+        for _ in range(jumps):  # offsets stay for a minute at least
             yield Fault(self._any_time(), "clock-forward", ("@brokers",), 0, 61_000)
         if Feature.LIVENESS in self._mix:
             yield from self._lasting()
@@ -290,6 +294,26 @@ class _Drawing:
         for broker in stream.some(self._brokers, stream.pick([0, 0, 500_000])):
             slow = self._fault(trigger, "disk-slow", broker, for_ms=length_ms)
             yield attrs.evolve(slow, amount=stream.between(5, self._timeout_ms // 12))
+
+    def _coordinator_trouble(self) -> Iterator[Fault]:
+        """Coordinators have many kinds of writes, and each must be undone or repeated. Only frequent errors meet the rare kinds."""
+        stream, timeout = self._stream, self._timeout_ms
+        odds = 650_000 if self._mix.focus is Focus.GROUPS else 120_000
+        target = ("@coordinator" if len(self._brokers) > 1 else self._brokers[0],)
+        if stream.happens(odds):
+            at_ms = self._first_ms + stream.below(timeout)
+            yield Fault(at_ms, "coordinator-write-error", target, self._last_ms - at_ms, stream.pick([10, 20, 30]))
+        if stream.happens(odds):  # for longer than a request to a share coordinator is repeated
+            yield Fault(self._any_time(), "coordinator-write-error", target, stream.between(timeout // 3, timeout), 100)
+        for _ in range(stream.between(1, 3) * stream.happens(odds)):
+            at_ms, which = stream.between(self._first_ms, self._last_ms - RELOAD_AGAIN_MS), stream.pick([0, 0, 0, 1, 2])
+            if not stream.below(12):
+                yield Fault(at_ms, "read-error", target, timeout // 4, 1)
+            yield Fault(at_ms, "reload", target, 0, which)
+            if stream.below(2):  # a second load waits until a second after the first, and markers arrive meanwhile
+                yield Fault(
+                    at_ms, "reload", target, 0, which, delay_us=1000 * (RELOAD_AGAIN_MS - stream.between(50, 250))
+                )
 
     def _at_a_moment(self, at_ms: int) -> Iterator[Fault]:
         """One to three faults around an event."""

@@ -101,6 +101,10 @@ class Focus(StrEnum):
     ADMIN = "admin"
 
 
+_FOCUSES: Final = (*Focus, Focus.ANY, Focus.LOGS, Focus.GROUPS)
+"""A focus with more code comes more often."""
+
+
 class _Odds(NamedTuple):
     """How a focus draws. A feature that is not in `percent` has its usual probability, divided by `rarer`."""
 
@@ -125,7 +129,7 @@ _ODDS: Final = {
             Feature.CLASSIC_GROUP: 45, Feature.CONSUMER_GROUP: 35, Feature.MIXED_GROUP: 25, Feature.STREAMS_GROUP: 25,
             Feature.SHARE_GROUP: 30, Feature.COPYING: 35, Feature.RESTLESS_MEMBERS: 60, Feature.GROUP_EXPIRY: 45,
             Feature.COMPACTION: 40, Feature.ADMIN: 35, Feature.LIVENESS: 40, Feature.SMALL_LIMITS: 40,
-            Feature.OLD_VERSIONS: 25,
+            Feature.OLD_VERSIONS: 25, Feature.REASSIGNMENT: 70,
         },
     ),
     Focus.REPLICATION: _Odds(
@@ -199,7 +203,7 @@ def draw_mix(
 ) -> Mix:
     """Draw a mix, still without its settings. The arguments replace what the seed would draw. Given `features` need no focus."""
     if focus is None:
-        focus = Focus.ANY if features is not None else choices.stream("mix/focus").pick([*Focus, Focus.ANY, Focus.LOGS])
+        focus = Focus.ANY if features is not None else choices.stream("mix/focus").pick(_FOCUSES)
     stream, odds = choices.stream("mix"), _ODDS[focus]
     drawn_brokers, timeout_ms = stream.pick(odds.brokers), stream.pick([600, 400, 1000])
     late = stream.pick([Fsync.NEVER, Fsync.INTERVAL])

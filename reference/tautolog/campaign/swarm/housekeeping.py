@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from tautolog.campaign.applications import AdminApplication, Application, SharedState
-from tautolog.campaign.swarm.features import Feature, Mix
+from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
@@ -69,6 +69,8 @@ class MovingApplication(AdminApplication):
         topics = [OFFSETS_TOPIC] + [TRANSACTIONS_TOPIC] * mix.transactions
         topics += [SHARE_STATE_TOPIC] * (Feature.SHARE_GROUP in mix) + [EXPIRING] * (Feature.RETENTION in mix)
         self._partitions = shared.partitions() + [(topic, 0) for topic in topics]
+        if mix.focus is Focus.GROUPS:  # a move gives a coordinator a new leader epoch, often on the same broker
+            self._partitions += [(OFFSETS_TOPIC, 0)] * len(self._partitions)
         self._partition = self._partitions[0]
 
     def _begin(self) -> None:

@@ -16,6 +16,7 @@ from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.operators import logins
 from tautolog.core import api
 from tautolog.core.partition.fetches import BY_RACK
+from tautolog.core.share.states import RETRY_MS
 from tautolog.sim.choices import Choices
 
 Values = Mapping[str, Sequence[int | float | str]]
@@ -120,16 +121,18 @@ def _logs(mix: Mix) -> Values:
 
 def _groups(mix: Mix) -> Values:
     timeout, expiry = mix.timeout_ms, Feature.GROUP_EXPIRY in mix
+    # the operators of this focus form many groups, and would spend their time in long delays
+    delay = timeout // 20 if mix.focus is Focus.GROUPS else timeout // 2
     values: dict[str, Sequence[int]] = {
         "offsets.topic.num.partitions": [1, 1, 2],
         "offsets.topic.replication.factor": [mix.replicas],
         "offsets.commit.timeout.ms": [5000, timeout],
         "offsets.retention.minutes": [1 if expiry else 10_080],
         "offsets.retention.check.interval.ms": [timeout if expiry else 600_000],
-        "group.initial.rebalance.delay.ms": [0, 0, timeout // 2],
+        "group.initial.rebalance.delay.ms": [0, 0, delay],
         "group.min.session.timeout.ms": [timeout],
         "group.streams.num.standby.replicas": [0, 1, 2],
-        "group.streams.initial.rebalance.delay.ms": [0, timeout // 2],
+        "group.streams.initial.rebalance.delay.ms": [0, delay],
     }
     for kind in ("consumer", "streams", "share"):
         values |= {
@@ -137,7 +140,7 @@ def _groups(mix: Mix) -> Values:
             f"group.{kind}.session.timeout.ms": [3 * timeout, 2 * timeout],
             f"group.{kind}.min.heartbeat.interval.ms": [timeout // 4],
             f"group.{kind}.heartbeat.interval.ms": [timeout // 2],
-            f"group.{kind}.assignment.interval.ms": [0, 0, timeout // 2],
+            f"group.{kind}.assignment.interval.ms": [0, 0, delay],
         }
     return values
 
@@ -155,12 +158,14 @@ def _transactions(mix: Mix) -> Values:
 
 
 def _share_groups(mix: Mix) -> Values:
+    # then a leader gives up after one refused write; only a request within one broker is always so fast
+    hasty = [RETRY_MS] * 4 if mix.brokers == 1 and mix.focus is Focus.GROUPS else []
     return {
         sharing.LIMIT: [5, 3, 2],
         "errors.deadletterqueue.auto.create.topics.enable": ["true"],
         "group.share.min.record.lock.duration.ms": [sharing.LOCK_MS],
         "group.share.record.lock.duration.ms": [sharing.LOCK_MS],
-        "share.coordinator.write.timeout.ms": [5000, 2 * mix.timeout_ms, mix.timeout_ms // 2],
+        "share.coordinator.write.timeout.ms": [5000, 2 * mix.timeout_ms, mix.timeout_ms // 2, *hasty],
         "share.coordinator.state.topic.num.partitions": [1, 1, 2],
         "share.coordinator.state.topic.replication.factor": [mix.replicas],
         "share.coordinator.state.topic.min.isr": [min(2, mix.replicas)],

@@ -276,11 +276,31 @@ def _hand_over(twin: Services, kind: _Kind, changes: Changes) -> None:
     groups = twin.groups.groups.values()
     if any(isinstance(group, ClassicGroup) and group.state is GroupState.DEAD for group in groups):
         return  # `_allow_for_later_changes` has closed it
+    journal: Journal = getattr(twin, kind.attribute).journal
+    partitions = list(twin.replicas.partitions.values())
+    for partition in partitions:  # another broker may have led in between
+        partition.leader_epoch += 2
+    if any(journal._follows(partition.index) for partition in partitions):
+        raise BrokenInvariant(
+            twin.node_id, f"{kind.name} would not load again in a new leader epoch", Guarantee.RESTORED
+        )
     twin.replicas.partitions.clear()
-    getattr(twin, kind.attribute).journal.changed(changes)
+    journal.changed(changes)
+    if left := next(_leftovers(twin), None):
+        raise BrokenInvariant(
+            twin.node_id, f"{kind.name} keeps {left} when it loses its partitions", Guarantee.RESTORED
+        )
     for name in foreign_states(twin):
         text = f"{kind.name} keeps a state of {name} when it loses its partitions"
         raise BrokenInvariant(twin.node_id, text, Guarantee.RESTORED)
+
+
+def _leftovers(twin: Services) -> Iterator[str]:
+    """Timers and indexes that would meet a group when it comes back."""
+    groups = twin.groups
+    for steps in groups._steps.values():
+        yield from (f"the session of {member_id}" for _, member_id in steps._sessions._timers)
+    yield from (f"the groups of {topic}" for topic in groups.offsets._groups_of)
 
 
 def _read_only(live: Partition, twin: Services) -> Partition:

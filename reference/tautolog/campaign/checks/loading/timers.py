@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Any, Final
 
 from tautolog.campaign.checks import Check, Running
@@ -20,6 +21,8 @@ from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import MemberState
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.services import Services
+from tautolog.core.share.leader import SharePartition
+from tautolog.core.slices import Job
 from tautolog.core.timers import Timer
 from tautolog.core.transactions.transaction import State
 from tautolog.sim.disk import SimDisk
@@ -63,6 +66,7 @@ class TimersAreSet(Check):
 
 def _check(broker: Services, *, periodic: bool) -> None:
     missing = [*of_groups(broker), *of_transactions(broker), *of_share_states(broker), *_of_locks(broker)]
+    missing += _of_retries(broker)
     missing += _of_controller(broker)
     if periodic and broker.replicas._started:
         missing += _of_periodic_work(broker)
@@ -76,8 +80,7 @@ def _is_set(timer: Timer | None) -> bool:
 
 def _actions(broker: Services) -> Counter[str]:
     """The names of the functions that wait for a timer."""
-    actions = (timer.action for _, _, timer in broker.timers._heap if timer.action is not None)
-    return Counter(getattr(action, "__qualname__", "") for action in actions)
+    return Counter(getattr(action, "__qualname__", "") for action in _waiting(broker))
 
 
 def _plans(backlog: Backlog[Any], key: object) -> bool:
@@ -89,20 +92,22 @@ def of_groups(broker: Services, *, just_loaded: bool = False) -> Iterator[str]:
     coordinator, topics = broker.groups, broker.image.by_id
     if coordinator.journal.unread or broker.slices.busy:
         return
-    revoking: list[str] = []
+    revocations: list[dict[str, Any]] | None = None
     for name, group in coordinator.groups.items():
         sessions: Sequence[tuple[str, Timer | None, int]] = ()
         if isinstance(group, ClassicGroup):
             yield from _of_rebalance(group)
+            if group.members and group.leader_id is None:
+                yield f"group {name} has members without a leader, and starts no rebalance"
             waited_for = (member for member in group.members.values() if not member.excused())
             sessions = [(member.member_id, member.session_timer, member.session_timeout_ms) for member in waited_for]
         elif isinstance(group, EpochGroup):
             sessions = list(_sessions(broker, group))
-            revoking += (
-                f"member {member_id} of group {name}"
-                for member_id, current in group.assignments.items()
-                if current.state is MemberState.UNREVOKED_PARTITIONS and group.members[member_id].classic is None
-            )
+            for member_id, current in group.assignments.items():
+                if current.state is MemberState.UNREVOKED_PARTITIONS and group.members[member_id].classic is None:
+                    revocations = revocations or _revocations(broker)
+                    if not any(one["group"] is group and one.get("current", current) is current for one in revocations):
+                        yield f"no timer ends the wait for a revocation by member {member_id} of group {name}"
         for member_id, timer, timeout_ms in sessions:
             if timer is None or not _is_set(timer):
                 yield f"no timer ends the session of member {member_id} of group {name}"
@@ -115,8 +120,37 @@ def of_groups(broker: Services, *, just_loaded: bool = False) -> Iterator[str]:
         orphans = isinstance(group, ShareGroup) and not group.partitions.names.keys() <= topics.keys()
         if orphans and not _plans(coordinator.share_heartbeats._orphans, name):
             yield f"nothing removes the partitions of a deleted topic from share group {name}"
-    if revoking and _actions(broker)[_REVOCATION] < len(revoking):
-        yield f"no timer ends the wait for a revocation by {' or '.join(revoking)}"
+
+
+def _waiting(broker: Services) -> list[Any]:
+    return [timer.action for _, _, timer in broker.timers._heap if timer.action is not None]
+
+
+def _revocations(broker: Services) -> list[dict[str, Any]]:
+    """The variables of each timer for a revocation. The timers of earlier ones are not cancelled, so a count would say little."""
+    return [
+        {name: cell.cell_contents for name, cell in zip(action.__code__.co_freevars, action.__closure__, strict=True)}
+        for action in _waiting(broker)
+        if getattr(action, "__qualname__", "") == _REVOCATION
+    ]
+
+
+def _of_retries(broker: Services) -> Iterator[str]:
+    """Loads and writes that have failed."""
+    groups, shares = broker.groups, broker.share_coordinator
+    for journal in (groups.journal, broker.transactions.journal, shares.journal):
+        for index in journal.unread:
+            pending = journal._pending.get(index)
+            if not (pending.running if isinstance(pending, Job) else _is_set(pending)):
+                yield f"nothing loads {journal._topic}-{index}"
+    for backlog in (
+        groups.offsets._orphans,
+        groups.rebalances._emptied,
+        groups.share_heartbeats._orphans,
+        shares._orphans,
+    ):
+        if backlog._later and backlog._again not in _waiting(broker):
+            yield f"no timer repeats {backlog._what}"
 
 
 def _sessions(broker: Services, group: EpochGroup) -> Iterator[tuple[str, Timer | None, int]]:
@@ -169,6 +203,15 @@ def _of_locks(broker: Services) -> Iterator[str]:
             locked = shared.in_flight is not None and shared.in_flight.next_deadline() is not None
             if locked and shared.current and not shared.writes and not _is_set(shared.timer):
                 yield f"no timer ends the locks of share group {key.group_id} in {shared.partition.topic}-{key.partition}"
+            if shared.owed and shared.current and not any(_repeats(action, shared) for action in _waiting(broker)):
+                yield f"no timer repeats a failed write of share group {key.group_id}"
+            waits = shared.in_flight is not None and shared.in_flight.undeliverable()
+            if waits and shared.current and not shared.writes and not shared.archives:
+                yield f"nothing writes the dead letters of share group {key.group_id}"
+
+
+def _repeats(action: Any, shared: SharePartition) -> bool:
+    return isinstance(action, partial) and action.args == (shared,) and action.func.__name__ == "_free_expired"
 
 
 def _of_controller(broker: Services) -> Iterator[str]:

@@ -39,7 +39,7 @@ KINDS: Final[tuple[tuple[type[Operator], Feature, int, int], ...]] = (
     (ShareOffsets, Feature.ADMIN, 150_000, 10),
     (Members, Feature.ADMIN, 400_000, 30),
     (Transactions, Feature.ADMIN, 150_000, 6),
-    (Crowd, Feature.ADMIN, 200_000, 700),
+    (Crowd, Feature.ADMIN, 200_000, 500),
     (Transactors, Feature.ADMIN, 150_000, 400),
     (Sharers, Feature.ADMIN, 120_000, 300),
     (Configs, Feature.ADMIN, 200_000, 10),

@@ -1,7 +1,8 @@
 """Plays three members of a share group that compete for one partition, and do not wait for each other.
 
 They answer single records in any order, also those of other members and after their locks have ended. They end and replace their sessions,
-and use wrong epochs in sessions and heartbeats.
+and use wrong epochs in sessions and heartbeats. Meanwhile records are deleted, the start offset is set back, and requests of former leaders
+and group coordinators reach the share coordinator.
 """
 
 from __future__ import annotations
@@ -11,20 +12,39 @@ from typing import Any, Final
 
 import attrs
 
+from tautolog.campaign.swarm.operators.crowd import Crowd
 from tautolog.campaign.swarm.operators.operator import Scene, error_of
+from tautolog.campaign.swarm.operators.transactors import Transactors
 from tautolog.campaign.swarm.operators.zombies import Zombies
+from tautolog.core.configs.definitions import Resource
 from tautolog.core.errors import ErrorCode
+from tautolog.core.groups.epoch_member import LEFT
+from tautolog.core.journal import coordinator_of
+from tautolog.core.messages import alter_share_group_offsets as starting
+from tautolog.core.messages import delete_share_group_offsets as forgetting
+from tautolog.core.messages import incremental_alter_configs as configuring
+from tautolog.core.messages import initialize_share_group_state as initializing
+from tautolog.core.messages import read_share_group_state as reading
 from tautolog.core.messages import share_acknowledge as acknowledging
 from tautolog.core.messages import share_fetch as fetching
+from tautolog.core.messages import write_share_group_state as writing
+from tautolog.core.messages._base import Message
+from tautolog.core.messages.delete_groups import DeleteGroupsRequest
+from tautolog.core.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.records.record import build
+from tautolog.core.share.batches import NO_OFFSET, name_of
 from tautolog.core.share.in_flight import Answer
+from tautolog.core.share.records import Key
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import Script
 
 _ANSWERS: Final = (*[Answer.ACCEPT] * 3, *[Answer.RELEASE] * 4, Answer.REJECT, Answer.GAP, Answer.RENEW)
+_OTHER_TOPICS: Final = (Transactors.name, Crowd.name)
+"""The first has aborted records, which the members acquire and never answer. The second grows and is deleted."""
 _NO_SESSION: Final = (ErrorCode.SHARE_SESSION_NOT_FOUND, ErrorCode.INVALID_SHARE_SESSION_EPOCH)
 
 
@@ -45,6 +65,10 @@ class Sharers(Zombies):
         super().__init__(scene, stream)
         self._members = [_Member(f"member-{number}") for number in range(3)]
         self._assigned = False
+        self._configs = {"errors.deadletterqueue.topic.name": f"dlq.{self.name}"} if stream.happens(600_000) else {}
+        if stream.happens(700_000):
+            self._configs["share.isolation.level"] = "read_committed"
+        self._end_offset = 0
 
     def step(self) -> Script[None]:
         """Write records, or let one member act."""
@@ -53,14 +77,22 @@ class Sharers(Zombies):
         if topic is None:
             return
         leader, roll = topic.partitions[0].leader, stream.below(100)
-        if roll < 10 or not self._assigned:
+        if self._configs:
+            yield from self._configure()
+        elif roll < 10 or not self._assigned:
             yield from self._heartbeat(member)
         elif roll < 22:
             batch = bytes(build([(None, b"value")] * stream.pick([1, 3, 6]), timestamp=0))
             data = TopicProduceData(self.name, topic.topic_id, [PartitionProduceData(0, batch)])
-            yield from self.send(leader, ProduceRequest(None, -1, 1000, [data]))
-        elif roll < 27:
+            answer = yield from self.send(leader, ProduceRequest(None, -1, 1000, [data]))
+            if not error_of(answer):
+                self._end_offset = answer.responses[0].partition_responses[0].base_offset + 1
+        elif roll < 26:
             yield from self.repeat()
+        elif roll < 29:
+            yield from self._come_late(topic.topic_id)
+        elif roll < 32:
+            yield from (self._rewind() if stream.below(3) else self._delete_records(leader))
         elif roll < 60 or not member.held or member.session_epoch == INITIAL_EPOCH:
             yield from self._fetch(leader, topic.topic_id, member)
         else:
@@ -68,12 +100,69 @@ class Sharers(Zombies):
             if stream.below(2):  # while the answers are being stored
                 yield from self._fetch(leader, topic.topic_id, stream.pick(self._members))
 
+    def _configure(self) -> Script[None]:
+        entries = [configuring.AlterableConfig(name, 0, value) for name, value in self._configs.items()]
+        resource = configuring.AlterConfigsResource(int(Resource.GROUP), self.name, entries)
+        answer = yield from self.ask(self.any_broker(), configuring.IncrementalAlterConfigsRequest([resource]))
+        if not error_of(answer):
+            self._configs = {}
+
+    def _somewhere(self) -> int:
+        """An offset among the last ones, which may be in flight."""
+        return max(self._end_offset - self.stream.below(8), 0)
+
+    def _delete_records(self, leader: int) -> Script[None]:
+        topic = DeleteRecordsTopic(self.name, [DeleteRecordsPartition(0, self._somewhere())])
+        yield from self.ask(leader, DeleteRecordsRequest([topic], 1000))
+
+    def _rewind(self) -> Script[None]:
+        """All members leave but keep their sessions, and the start offset is set or deleted. A member returns before that is done."""
+        broker = yield from self.locate(self.name)
+        if broker is None:
+            return
+        for member in self._members:
+            if member.epoch:
+                member.epoch = 0
+                yield from self.ask(broker, ShareGroupHeartbeatRequest(self.name, member.member_id, LEFT))
+        part = starting.AlterShareGroupOffsetsRequestPartition(0, self._somewhere())
+        topic = starting.AlterShareGroupOffsetsRequestTopic(self.name, [part])
+        forgotten = forgetting.DeleteShareGroupOffsetsRequestTopic(self.name)
+        changes = [
+            *[starting.AlterShareGroupOffsetsRequest(self.name, [topic])] * 2,
+            forgetting.DeleteShareGroupOffsetsRequest(self.name, [forgotten]),
+            DeleteGroupsRequest([self.name]),
+        ]
+        for _ in range(self.stream.between(1, 2)):
+            yield from self.ask(broker, self.stream.pick(changes), then=lambda _: None)
+        self._assigned = False
+
+    def _come_late(self, topic_id: bytes) -> Script[None]:
+        """Send the share coordinator a request with an epoch that is over, or an initialization that it has had. None has records."""
+        image, key = self.image(), Key(self.name, topic_id, 0)
+        broker = coordinator_of(image, SHARE_STATE_TOPIC, name_of(*key)) if image else -1
+        node = self.scene.node(broker) if broker > 0 else None
+        state = node and node.share_coordinator._states.get(key)  # noqa: SLF001  # no request tells the epochs without a change
+        if not state:
+            return
+        bodies: list[Message] = []
+        for state_epoch in (state.state_epoch, max(state.state_epoch - 1, 0)):
+            data = initializing.InitializeStateData(topic_id, [initializing.PartitionData(0, state_epoch, NO_OFFSET)])
+            bodies.append(initializing.InitializeShareGroupStateRequest(self.name, [data]))
+        for epochs in ((state.state_epoch - 1, state.leader_epoch), (state.state_epoch, state.leader_epoch - 1)):
+            written = writing.WriteStateData(topic_id, [writing.PartitionData(0, *epochs, NO_OFFSET)])
+            bodies.append(writing.WriteShareGroupStateRequest(self.name, [written]))
+        read = reading.ReadStateData(topic_id, [reading.PartitionData(0, state.leader_epoch - 1)])
+        bodies.append(reading.ReadShareGroupStateRequest(self.name, [read]))
+        yield from self.ask(broker, self.stream.pick(bodies))
+
     def _heartbeat(self, member: _Member) -> Script[None]:
         broker = yield from self.locate(self.name)
         if broker is None:
             return
         epoch = member.epoch and member.epoch + self.stream.pick([0, 0, 0, 0, -1, -2, 1])
-        body = ShareGroupHeartbeatRequest(self.name, member.member_id, epoch, subscribed_topic_names=[self.name])
+        body = ShareGroupHeartbeatRequest(
+            self.name, member.member_id, epoch, subscribed_topic_names=[self.name, *_OTHER_TOPICS]
+        )
         answer = yield from self.send(broker, body)
         member.epoch = 0 if error_of(answer) else max(answer.member_epoch, 0)
         if member.epoch and answer.assignment is not None and answer.assignment.topic_partitions:
@@ -88,11 +177,18 @@ class Sharers(Zombies):
 
     def _fetch(self, leader: int, topic_id: bytes, member: _Member) -> Script[None]:
         stream, topics = self.stream, [fetching.FetchTopic(topic_id, [fetching.FetchPartition(0)])]
+        image = self.image()
+        if image is not None and (other := image.topics.get(Transactors.name)) is not None and stream.happens(200_000):
+            topics.append(fetching.FetchTopic(other.topic_id, [fetching.FetchPartition(0)]))
         body = fetching.ShareFetchRequest(self.name, member.member_id, self._next_epoch(member), topics=topics)
-        body.max_wait_ms, body.min_bytes, body.max_bytes = stream.pick([0, 0, 100]), 1, stream.pick([1, 10_000])
+        body.max_wait_ms, body.min_bytes, body.max_bytes = (
+            stream.pick([0, 0, 100]),
+            stream.pick([1, 1, 200]),
+            stream.pick([1, 10_000]),
+        )
         body.max_records, body.batch_size = stream.pick([1, 2, 10]), stream.pick([1, 10])
         body.share_acquire_mode = stream.below(2)
-        yield from self.post(leader, body, partial(self._answered, member), 2)
+        yield from self.post(leader, body, partial(self._answered, member, topic_id), 2)
 
     def _acknowledge(self, leader: int, topic_id: bytes, member: _Member) -> Script[None]:
         stream = self.stream
@@ -111,12 +207,13 @@ class Sharers(Zombies):
         body = acknowledging.ShareAcknowledgeRequest(
             self.name, member.member_id, self._next_epoch(member), renews, topics
         )
-        yield from self.post(leader, body, partial(self._answered, member), 2)
+        yield from self.post(leader, body, partial(self._answered, member, topic_id), 2)
 
     @staticmethod
-    def _answered(member: _Member, answer: Any) -> None:
+    def _answered(member: _Member, topic_id: bytes, answer: Any) -> None:
         if error_of(answer) in _NO_SESSION:
             member.session_epoch, member.held = INITIAL_EPOCH, member.held[-1:]
         elif isinstance(answer, fetching.ShareFetchResponse):
-            spans = (span for topic in answer.responses for part in topic.partitions for span in part.acquired_records)
+            parts = (part for topic in answer.responses if topic.topic_id == topic_id for part in topic.partitions)
+            spans = (span for part in parts for span in part.acquired_records)
             member.held += (offset for span in spans for offset in range(span.first_offset, span.last_offset + 1))

@@ -1,0 +1,190 @@
+"""A coordinator serves only what it has loaded in its present leader epoch, and a change that is not in its log has not happened.
+
+The next change of a group often repairs such a mistake before a load would show it. So these checks wrap the calls that change a group.
+"""
+
+# ruff: noqa: SLF001  # these checks compare private state
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from tautolog.campaign.checks.observer import Node, Observer, Rule, around
+from tautolog.core.errors import ErrorCode
+from tautolog.core.groups.classic.group import ClassicGroup, GroupState
+from tautolog.core.groups.classic.subscription import read_assignment
+from tautolog.core.groups.consumer.group import ConsumerGroup
+from tautolog.core.groups.epoch_group import EpochGroup
+from tautolog.core.groups.group import Group
+from tautolog.core.groups.share.group import ShareGroup
+from tautolog.core.groups.share.states import DELETE, INITIALIZE
+from tautolog.core.journal import Journal
+from tautolog.sim.guarantees import Guarantee
+
+_GO_ON: Final = (ErrorCode.MEMBER_ID_REQUIRED, ErrorCode.GROUP_MAX_SIZE_REACHED)
+"""A JoinGroup with one of these errors may have created its group, or removed a member."""
+
+
+class Journals(Rule):
+    """Checks the journals of all three coordinators."""
+
+    reads_logs = False
+
+    def watch(self, node: Node) -> None:
+        """See `Rule.watch`."""
+        broker = node.broker
+        for journal in (broker.groups.journal, broker.transactions.journal, broker.share_coordinator.journal):
+            around(journal, "check", partial(self._serve, node, journal, writes=False))
+            around(journal, "write", partial(self._serve, node, journal, writes=True))
+
+    @staticmethod
+    def _serve(
+        node: Node, journal: Journal, call: Callable[..., ErrorCode], name: str, *rest: Any, writes: bool
+    ) -> ErrorCode:
+        partition = journal.partition(name)
+        enough = not writes or (partition is not None and partition.has_quorum())
+        error = call(name, *rest)
+        if error:
+            return error
+        index = -1 if partition is None else partition.index
+        loaded = None if index in journal.unread else (journal._sources.get(index), journal.epochs.get(index))
+        if partition is None or not partition.leads or loaded != (partition.log, partition.leader_epoch):
+            text = f"it serves {name[:200]}, but has not loaded {journal._topic}-{index} as the present leader"
+            node.fail(text, Guarantee.RESTORED)
+        if not enough:
+            node.fail(f"it writes {journal._topic}-{index} with too few in-sync replicas", Guarantee.RECORDS_SURVIVE)
+        return error
+
+
+class GroupChanges(Rule):
+    """Compares a group before and after each call that may change it."""
+
+    reads_logs = False
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._refused: Counter[Node] = Counter()
+
+    def watch(self, node: Node) -> None:
+        """See `Rule.watch`."""
+        groups = node.broker.groups
+
+        def write(write: Callable[..., ErrorCode], *arguments: Any) -> ErrorCode:
+            error = write(*arguments)
+            self._refused[node] += bool(error)
+            return error
+
+        def of_request(*arguments: Any) -> str:
+            return str(arguments[-1].body.group_id)
+
+        def of_group(group: Group, *_: Any) -> str:
+            return group.group_id
+
+        all_steps = groups.heartbeats, groups.share_heartbeats, groups.streams_heartbeats
+        for owner, name, group_id in (
+            *((steps, "heartbeat", of_request) for steps in all_steps),
+            *((steps, "remove", of_group) for steps in all_steps),
+            (groups.share_heartbeats, "set_partitions", of_group),
+            (groups.joining, "join", of_request),
+            (groups.membership, "sync", of_request),
+            (groups.offsets, "commit", lambda group_id, *_: group_id),
+            (groups, "_delete", of_group),
+        ):
+            around(owner, name, partial(self._change, node, name, group_id))
+        around(groups.journal, "write", write)
+        around(groups.rebalances, "complete_join", partial(self._complete_join, node))
+        around(groups.share_heartbeats._states, "_change", partial(_after_commit, node))
+
+    def _change(
+        self, node: Node, name: str, id_of: Callable[..., str], call: Callable[..., Any], *arguments: Any
+    ) -> Any:
+        groups, group_id, refused = node.broker.groups.groups, id_of(*arguments), self._refused[node]
+        old = groups.get(group_id)
+        before = _state(old)
+        result = call(*arguments)
+        new, error = groups.get(group_id), getattr(result, "error_code", result)
+        after, what = _state(new), f"group {group_id[:200]}"
+        if error and error not in _GO_ON and error != ErrorCode.UNKNOWN_SERVER_ERROR:
+            creates = old is not new and isinstance(new, ClassicGroup) and error != ErrorCode.COORDINATOR_NOT_AVAILABLE
+            if not creates and (field := next((key for key in before if before[key] != after.get(key)), None)):
+                text = f"{what} answers a {name.strip('_')} with {ErrorCode(error).name}, but has changed its {field}"
+                node.fail(text, Guarantee.RESTORED)
+        # After a join, a group that cannot become a classic one stays as it is.
+        if not error and self._refused[node] > refused and not (name == "join" and isinstance(old, ConsumerGroup)):
+            node.fail(f"{what} confirms a {name.strip('_')} that its log has refused", Guarantee.CONFIRMED_IS_COMMITTED)
+        if old is not None and name not in {"commit", "_delete"} and before["offsets"] != after.get("offsets"):
+            node.fail(f"{what} loses offsets by a {name}", Guarantee.COMMITTED_OFFSETS)
+        if isinstance(new, EpochGroup) and len(new.unwritten) > new._owed:
+            node.fail(f"{what} keeps a change that is not in its log", Guarantee.RESTORED)
+        if old is not None and new is not None and old is not new and (problem := _of_conversion(node, old, new)):
+            node.fail(f"{what} becomes a {new.type} group, but {problem}", Guarantee.ONE_OWNER)
+        return result
+
+    def _complete_join(self, node: Node, complete_join: Callable[[ClassicGroup], None], group: ClassicGroup) -> None:
+        refused = self._refused[node]
+        complete_join(group)
+        if self._refused[node] > refused and group not in node.broker.groups.rebalances._emptied._later:
+            node.fail(f"nothing repeats the refused record of the empty group {group.group_id}", Guarantee.RESTORED)
+
+
+def _after_commit(node: Node, change: Callable[..., None], api: Any, group_id: str, bodies: Any, then: Any) -> None:
+    """A group coordinator changes the states of share-partitions only when its successor would know of it, and in order."""
+    states, partition = node.broker.groups.share_heartbeats._states, node.broker.groups.journal.partition(group_id)
+    waits = partition is not None and partition.high_watermark < partition.log.end_offset
+    send = states._send
+    if states._open[(INITIALIZE if api == DELETE else DELETE)[0], group_id]:
+        node.fail(f"share group {group_id} deletes and initializes states at the same time", Guarantee.SHARED_RECORDS)
+
+    def early(*_: Any) -> None:
+        text = f"share group {group_id} changes its states before its own record is committed"
+        node.fail(text, Guarantee.CONFIRMED_IS_COMMITTED)
+
+    vars(states).update(_send=early if waits else send)
+    try:
+        change(api, group_id, bodies, then)
+    finally:
+        vars(states).update(_send=send)
+
+
+def _state(group: Group | None) -> dict[str, object]:
+    """A copy of what a request can change."""
+    if group is None:
+        return {"type": None}
+    state: dict[str, object] = {"type": group.type, "offsets": {name: dict(of) for name, of in group.offsets.items()}}
+    if isinstance(group, ClassicGroup):
+        state["generation"] = group.generation, group.state, group.leader_id, dict(group.pending_syncs)
+        state["members"] = [
+            (name, one, one.protocols, one.assignment, one.session_timer, one.session_timeout_ms)
+            for name, one in group.members.items()
+        ]
+    elif isinstance(group, EpochGroup):
+        state["epochs"] = group.epoch, group.topics_hash, group.assignment_epoch, group.assigned_ms
+        for name in ("members", "assignments", "targets", "matches", "static"):
+            state[name] = dict(getattr(group, name, ()))
+        state["share-partitions"] = group.partitions if isinstance(group, ShareGroup) else None
+    return state
+
+
+def _of_conversion(node: Node, old: Group, new: Group) -> str | None:
+    """The members keep their partitions, and no former epoch becomes valid again."""
+    if isinstance(old, ClassicGroup) and old.state is not GroupState.DEAD:
+        return "the classic group is not closed"
+    if isinstance(old, ConsumerGroup) and isinstance(new, ClassicGroup) and old.members and new.generation < old.epoch:
+        return f"goes from epoch {old.epoch} to generation {new.generation}"
+    if isinstance(old, ClassicGroup) and isinstance(new, ConsumerGroup) and old.members:
+        topics = node.broker.image.topics
+        sender = node.request.body.member_id if node.request else None
+        for member_id in new.members:
+            if member_id != sender and member_id in old.members:
+                had = {
+                    (topics[name].topic_id, index)
+                    for name, index in read_assignment(old.members[member_id].assignment)
+                    if name in topics and 0 <= index < len(topics[name].partitions)
+                }
+                current = new.assignments[member_id]
+                if (current.epoch, set(current.assigned)) != (old.generation, had) or new.epoch < old.generation:
+                    return f"{member_id} does not keep its partitions and its generation"
+    return None
