@@ -331,7 +331,9 @@ def group_coordinator(lab):
     consumer = lab.consumer(group_id="group")
     consumer.act(consumer.node.subscribe, ["orders"])
     coordinator = lab.broker.node.groups
-    lab.until(lambda: "group" in coordinator.groups)
+    for _ in range(100):
+        consumer.act(consumer.node.poll)
+        lab.run(50)
     return coordinator
 
 
