@@ -189,12 +189,9 @@ def _check_all(files: list[Path], options: Options, refused: list[Usage]) -> lis
 
 def _workers(count: int, options: Options) -> ProcessPoolExecutor:
     """Worker processes. With a limit of memory, each checks one file only, because Python keeps memory."""
-    from concurrent.futures import ProcessPoolExecutor
-    from multiprocessing import get_context
+    from tautolog.processes import process_pool
 
-    if options.limit_mb is None:
-        return ProcessPoolExecutor(count)
-    return ProcessPoolExecutor(count, mp_context=get_context("spawn"), max_tasks_per_child=1)
+    return process_pool(count, start=None) if options.limit_mb is None else process_pool(count, max_tasks=1)
 
 
 def _check_alone(file: Path, options: Options) -> Checked:

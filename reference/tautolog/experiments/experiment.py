@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from itertools import product
-from multiprocessing import get_context
 from typing import Any, TypeAlias
 
 import attrs
+
+from tautolog.processes import process_pool
 
 Settings: TypeAlias = Mapping[str, Any]
 Row: TypeAlias = dict[str, Any]
@@ -91,7 +91,7 @@ class Experiment:
         if jobs == 1:
             yield from map(one, combinations)
             return
-        with ProcessPoolExecutor(jobs, mp_context=get_context("spawn")) as pool:
+        with process_pool(jobs) as pool:
             try:
                 yield from pool.map(one, combinations)
             finally:
