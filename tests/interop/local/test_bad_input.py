@@ -5,11 +5,13 @@ from __future__ import annotations
 import socket
 import subprocess
 import sys
+from contextlib import ExitStack, suppress
 
 import pytest
 
 from support.served import TIMEOUT_S
-from tautolog.local.ports import free_port
+from tautolog.local.brokers import NODE_PORTS
+from tautolog.local.ports import free_port, reserve
 from tautolog.local.served import Served
 from tautolog.net.directory import claim
 
@@ -63,10 +65,16 @@ def test_too_few_advertised_addresses_are_refused(tmp_path):
 
 
 def test_port_in_use_is_refused(tmp_path):
-    with socket.create_server(("127.0.0.1", 0)) as other:
-        port = other.getsockname()[1]
-        text = cluster(tmp_path, "--listen", f"127.0.0.1:{port - 1}")  # the port of broker 2
-        assert f"cannot listen on 127.0.0.1:{port}: address already in use" in text
+    with ExitStack() as stack:
+        for first in reserve(20, stack):  # both ports of broker 1 must stay free, or the message would name them
+            with suppress(OSError, OverflowError):
+                controller = stack.enter_context(socket.socket())
+                controller.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                controller.bind(("127.0.0.1", first + NODE_PORTS + 1))
+                stack.enter_context(socket.create_server(("127.0.0.1", first + 1)))  # the port of broker 2
+                break
+        text = cluster(tmp_path, "--listen", f"127.0.0.1:{first}")
+        assert f"cannot listen on 127.0.0.1:{first + 1}: address already in use" in text
 
 
 def test_ports_that_do_not_exist_are_refused(tmp_path):
