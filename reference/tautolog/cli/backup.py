@@ -8,6 +8,7 @@ from __future__ import annotations
 import shutil
 import sys
 import tempfile
+from contextlib import suppress
 from typing import IO
 
 import click
@@ -71,7 +72,13 @@ def restore(
         raise Usage("--check creates no topic: leave out the options for the new topic")
     if not file.seekable():  # the file is read twice
         copy = click.get_current_context().with_resource(tempfile.TemporaryFile())  # noqa: SIM115  # click closes it
-        shutil.copyfileobj(file, copy)
+        try:
+            shutil.copyfileobj(file, copy)
+            copy.flush()
+        except OSError as error:
+            with suppress(OSError):  # a later close would try to write the rest, and replace this error
+                copy.close()
+            raise Usage(f"{name} cannot be copied to {tempfile.gettempdir()}: {error.strerror}") from error
         file = copy
     try:
         content = backup_file.verify(file, name)

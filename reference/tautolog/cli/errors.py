@@ -14,7 +14,8 @@ from tautolog.cli import printing
 from tautolog.extras import missing_extra
 from tautolog_files import UnreadableError
 
-DONE, VIOLATED, UNKNOWN, USAGE, BUG = 0, 1, 2, 64, 70
+DONE, VIOLATED, UNKNOWN, USAGE, BUG, DISK_FAILED = 0, 1, 2, 64, 70, 74
+"""The last three are EX_USAGE, EX_SOFTWARE and EX_IOERR of sysexits.h."""
 FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """The errors of a full disk."""
 
@@ -40,8 +41,17 @@ class Usage(Problem):
     exit_code = USAGE
 
 
+def _comes_from_disk(error: BaseException | None) -> bool:
+    """Whether a full or failing disk has led to an error. The commands report each file that they cannot use as wrong usage."""
+    while error is not None:
+        if isinstance(error, OSError) and error.errno in (*FULL, errno.EIO):
+            return True
+        error = error.__context__
+    return False
+
+
 def run(command: click.Command) -> NoReturn:
-    """Run the command line in `sys.argv`, and exit. Wrong usage exits with 64, an unexpected error with 70."""
+    """Run the command line in `sys.argv`, and exit. Wrong usage exits with 64, an unexpected error with 70, a full disk with 74."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, TextIOWrapper):
             stream.reconfigure(errors="backslashreplace")  # a history can hold characters that the terminal cannot show
@@ -59,15 +69,15 @@ def run(command: click.Command) -> NoReturn:
         sys.exit(USAGE)
     except click.ClickException as error:
         printing.problem(error.format_message())
-        sys.exit(error.exit_code)
+        sys.exit(DISK_FAILED if isinstance(error, Usage) and _comes_from_disk(error) else error.exit_code)
     except Exception as error:  # noqa: BLE001  # any other error is a bug in tautolog
         if isinstance(error, OSError) and error.errno in FULL:
             abandon_output()
             printing.problem(f"{error.filename or 'standard output'}: {error.strerror}")
-            sys.exit(USAGE)
+            sys.exit(DISK_FAILED)
         if sentence := str(error) if isinstance(error, UnreadableError) else missing_extra(error):
             printing.problem(sentence)
-            sys.exit(USAGE)
+            sys.exit(DISK_FAILED if _comes_from_disk(error) else USAGE)
         printing.show_traceback()
         printing.problem(f"this is a bug in tautolog: {type(error).__name__}: {error}")
         sys.exit(BUG)

@@ -85,7 +85,7 @@ def tautolog() -> None:
     """A message queue for Kafka clients, with checkers for what a queue guarantees.
 
     Exit codes: 0 done, or the checked guarantees hold; 1 violated, or the cluster refused; 2 unknown; 64 wrong usage;
-    70 a bug in tautolog.
+    70 a bug in tautolog; 74 a disk is full or has failed.
     """
 
 

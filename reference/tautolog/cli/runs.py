@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -37,26 +38,32 @@ def keep(result: Result, out: Path | None) -> dict[str, Path]:
     if out is None:
         make_folder(folder)
     path = folder / f"{result.seed}.jsonl"
-    write(path, result.history)
     if not result.outcome:
+        write(path, result.history)
         return {"history": path}
     from tautolog_checkers.history.jsonl import read_lines
     from tautolog_checkers.history.problems import Problems
     from tautolog_checkers.report.page import render_page
 
     picture, plan = path.with_suffix(".html"), path.with_suffix(".json")
-    write(plan, result.plan.text().encode())
+    write(plan, result.plan.text().encode())  # first, because it is small and gives the other two again
+    write(path, result.history)
     history = read_lines(result.history, Problems(str(path), lenient=True))
     write(picture, render_page(history, result.verdict, f"seed {result.seed}, {result.profile}").encode())
     return {"history": path, "picture": picture, "plan": plan}
 
 
 def write(path: Path, content: bytes) -> None:
-    """Write a file, or end the command with one sentence."""
+    """Write a whole file, or keep the old one and end the command with one sentence. Half of a history would get a wrong verdict."""
+    partial = path.with_name(f".{path.name}.{os.getpid()}")
     try:
-        path.write_bytes(content)
+        partial.write_bytes(content)
+        partial.replace(path)
     except OSError as error:
         raise Usage(f"{path}: {os.strerror(error.errno or 0)}") from error
+    finally:
+        with suppress(OSError):
+            partial.unlink()
 
 
 def fields(result: Result, files: dict[str, Path]) -> dict[str, Any]:

@@ -12,13 +12,10 @@ import click
 from tautolog import values
 from tautolog.cli import errors, option_types, printing
 from tautolog.cli.addresses import parse_address
-from tautolog.cli.errors import BUG, DONE, Usage
+from tautolog.cli.errors import BUG, DISK_FAILED, DONE, Usage
 from tautolog.cli.observing import Observing, observing_options
 from tautolog.client.config_files import read_settings
 from tautolog.net.directory import Refused
-
-DISK_FAILED = 74
-"""The exit code after a disk error at the start or at a sync: EX_IOERR of sysexits.h."""
 
 POLICIES = ("never", "interval", "always")
 """The values of `--fsync`."""

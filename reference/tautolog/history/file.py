@@ -23,6 +23,7 @@ class HistoryFile:
             path.unlink(missing_ok=True)
         self._file = path.open("ab", buffering=0)
         self._lock = threading.Lock()
+        self._failure: OSError | None = None
 
     def __enter__(self) -> Self:
         return self
@@ -36,7 +37,18 @@ class HistoryFile:
             self._file.close()
 
     def event(self, process: int | str, kind: str, f: str, value: Any, **fields: Any) -> None:
-        """Write one event. It is dropped after `close`, because the thread of a client may get an answer later."""
+        """Write one event. It is dropped after `close`, because the thread of a client may get an answer later.
+
+        If the write fails, all later ones fail too, because a history with a gap could show a violation that did not happen.
+        """
         with self._lock:
-            if not self._file.closed:
-                self._file.write(line(event(time.monotonic_ns(), process, kind, f, value) | fields))
+            if self._file.closed:
+                return
+            rest = line(event(time.monotonic_ns(), process, kind, f, value) | fields)
+            while rest and self._failure is None:
+                try:
+                    rest = rest[self._file.write(rest) :]  # the write that fills a disk is short, and has no error
+                except OSError as error:
+                    self._failure = error
+            if self._failure is not None:
+                raise OSError(self._failure.errno, self._failure.strerror, str(self.path))

@@ -441,11 +441,11 @@ def test_full_disk_error_names_the_file(call):
             ["convert", good, call.folder / "b.edn"],
         ):
             ended = shell(*arguments, stdout=output)
-            assert (ended.returncode, ended.stderr) == (64, "tautolog: standard output: No space left on device\n")
+            assert (ended.returncode, ended.stderr) == (74, "tautolog: standard output: No space left on device\n")
     ended = shell("convert", good, full, stdout=subprocess.DEVNULL)
-    assert (ended.returncode, ended.stderr) == (64, f"tautolog: {full}: No space left on device\n")
+    assert (ended.returncode, ended.stderr) == (74, f"tautolog: {full}: No space left on device\n")
     ended = shell("check", good, "--html", "/dev/full", stdout=subprocess.DEVNULL)
-    assert (ended.returncode, ended.stderr) == (64, "tautolog: /dev/full: No space left on device\n")
+    assert (ended.returncode, ended.stderr) == (74, "tautolog: /dev/full: No space left on device\n")
 
 
 def test_unusual_characters_in_a_history_can_be_printed(call):

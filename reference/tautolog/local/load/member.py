@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import threading
 import time
+from contextlib import suppress
 from typing import Any, Final
 
 from kafka import ConsumerRebalanceListener, KafkaConsumer, OffsetAndMetadata, TopicPartition
@@ -85,7 +86,8 @@ class Member(ConsumerRebalanceListener):  # type: ignore[misc]  # a class of an 
                     self._commit(offsets)
                     due = time.monotonic() + COMMIT_SECONDS
         except Exception as error:  # noqa: BLE001  # the verdict reports the error of this thread
-            self._recorder.event("cluster", "info", "incomplete", f"{self.name} failed: {error!r}")
+            with suppress(OSError):  # the history cannot be written, and the main thread gets the same error
+                self._recorder.event("cluster", "info", "incomplete", f"{self.name} failed: {error!r}")
 
     def _poll(self) -> None:
         self._event("invoke", "poll", [["poll"]])
