@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import os
-import signal
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import Executor, Future, ProcessPoolExecutor
+from concurrent.futures import Executor, Future
 from contextlib import contextmanager
 from functools import partial
-from multiprocessing import get_context, parent_process
-from threading import Thread
 from typing import Any, Final, TypeAlias
 
 from tautolog.campaign.dask_cluster import dask_workers
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.run import Result, RunFailed
-from tautolog.sim.plan import Plan, PlanError
+from tautolog.processes import process_pool
+from tautolog.sim.plan import Plan
 from tautolog.sim.shrinking import shrink
 from tautolog_checkers.guarantees import broken_guarantee
 
@@ -44,24 +41,10 @@ def _in_order(pool: Executor, workers: int, function: Callable[[Any], Any], item
             future.cancel()
 
 
-def _prepare_worker() -> None:
-    # Ctrl-C reaches all processes of a terminal. It ends the workers at once and without a traceback.
-    signal.signal(signal.SIGINT, signal.SIG_DFL)
-    Thread(target=_end_with_parent, daemon=True).start()
-
-
-def _end_with_parent() -> None:
-    """A parent that is killed cannot shut its pool down, and the workers would wait for the next seed for ever."""
-    parent = parent_process()
-    assert parent is not None
-    parent.join()
-    os._exit(1)
-
-
 @contextmanager
 def _pool(jobs: int) -> Iterator[Map]:
     """A function like `map` that uses `jobs` processes, which share no memory with this one."""
-    pool = ProcessPoolExecutor(jobs, get_context("spawn"), _prepare_worker)
+    pool = process_pool(jobs)
     try:
         yield partial(_in_order, pool, jobs)
     finally:
@@ -103,7 +86,7 @@ def _try_plan(plan: Plan) -> Result | None:
     """Run a smaller plan. None if it cannot run: with fewer features or constant decisions, the workload may lack a client that has a fault."""
     try:
         return run_plan(plan)
-    except PlanError:
+    except Exception:  # noqa: BLE001  # no seed draws this plan, so even a crash of the simulator must not end the campaign
         return None
 
 
@@ -115,8 +98,11 @@ def _fails_alike(failure: Result, result: Result) -> bool:
     return wanted != found[0] or broken_guarantee(result.verdict) == broken_guarantee(failure.verdict)
 
 
-def smaller(failure: Result, jobs: int = 1) -> Result:
-    """Find the same violation with a smaller plan (`tautolog.sim.shrinking`). This takes at most about two minutes."""
+def smaller(failure: Result, jobs: int = 1, progress: Callable[[Result], None] = lambda _: None) -> Result:
+    """Find the same violation with a smaller plan (`tautolog.sim.shrinking`). This takes at most about two minutes.
+
+    `progress` gets each failure that is smaller than the one before.
+    """
     began, last = time.monotonic(), failure
 
     with _workers(jobs) as run_all:
@@ -128,6 +114,7 @@ def smaller(failure: Result, jobs: int = 1) -> Result:
             for number, result in enumerate(run_all(_try_plan, plans)):
                 if result is not None and _fails_alike(failure, result):
                     last = result
+                    progress(result)
                     return number
                 if time.monotonic() - began > SHRINK_SECONDS:
                     return None

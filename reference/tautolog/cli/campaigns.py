@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import signal
 import sys
 import time
 from collections import Counter
-from collections.abc import Generator, Iterator
-from contextlib import nullcontext
+from collections.abc import Callable, Generator, Iterator
+from concurrent.futures import BrokenExecutor
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +19,7 @@ from tautolog.campaign.coverage import Coverage, FileCoverage, counts_statements
 from tautolog.campaign.profiles import Profile
 from tautolog.campaign.run import Result
 from tautolog.cli import printing, runs
+from tautolog.cli.errors import UNKNOWN, VIOLATED
 from tautolog.cli.printing import count
 from tautolog.core.situations import Situation
 from tautolog.extras import how_to_install
@@ -119,6 +122,16 @@ class Totals:
             printing.line(f"not reached: {', '.join(names)}")
 
 
+@contextmanager
+def _sigterm_as_ctrl_c() -> Iterator[None]:
+    """`timeout`, CI systems and containers end a command with SIGTERM, and their users need the totals, too."""
+    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
 class Report:
     """Saves and prints the results of one campaign. `jobs` processes make its first failure smaller."""
 
@@ -134,23 +147,34 @@ class Report:
         self._totals = Totals()
         self._entries: list[dict[str, Any]] = []
         self._interrupted = False
+        self._error: str | None = None
 
     def follow(self, results: Generator[Result, None, None]) -> int:
-        """Take results until the seeds or the time are over, or until Ctrl-C. Return the exit code."""
-        minutes = self._campaign.minutes
+        """Take results until the seeds or the time are over, until Ctrl-C, or until an error. Return the exit code."""
+        totals, minutes = self._totals, self._campaign.minutes
         try:
-            for result in self._with_progress(results):
-                self._take(result, results)
-                if minutes is not None and self._totals.seconds >= 60 * minutes:
-                    break
+            with _sigterm_as_ctrl_c():
+                for result in self._with_progress(results):
+                    self._take(result, results)
+                    if minutes is not None and totals.seconds >= 60 * minutes:
+                        break
         except KeyboardInterrupt:
             self._interrupted = True
+        except BrokenExecutor:
+            self._error = "a worker process was killed, perhaps because it needed too much memory"
+            if rest := self._campaign.seeds[totals.seeds :]:
+                self._error += f"; seed {rest[0]} is the first without a result"
+            self._print_end()
+            printing.problem(self._error)
+            return VIOLATED if totals.verdicts[Outcome.VIOLATED] else UNKNOWN
+        except Exception as error:
+            self._error = str(error)
+            if totals.seeds:  # a full disk or a crash in one seed must not lose the results of the others
+                self._print_end()
+            raise
         results.close()
-        if self._as_json:
-            printing.json_line(self._json())
-        else:
-            self._print_totals()
-        return INTERRUPTED if self._interrupted and not self._totals.worst else (0, 2, 1)[self._totals.worst]
+        self._print_end()
+        return INTERRUPTED if self._interrupted and not totals.worst else (0, 2, 1)[totals.worst]
 
     def _with_progress(self, results: Iterator[Result]) -> Iterator[Result]:
         """Yield the results and count them. A terminal gets a progress bar, and the log of a long campaign gets lines."""
@@ -179,13 +203,26 @@ class Report:
     def _take(self, result: Result, results: Generator[Result, None, None]) -> None:
         if self._coverage is not None:
             self._coverage.add(result)
-        for model, content in result.traces.items():
-            assert self._trace is not None
-            runs.write(self._trace / f"{result.seed}-{model}.jsonl", content)
-        # only the first failure is made smaller, because this takes time
-        if result.outcome is not Outcome.VIOLATED or self._totals.verdicts[Outcome.VIOLATED] > 1:
-            self._show(result)
-            return
+        files: dict[str, Path] = {}
+        try:
+            files = runs.keep(result, self._out)  # before the shrinking, so that even kill -9 does not lose a failure
+            for model, content in result.traces.items():
+                assert self._trace is not None
+                runs.write(self._trace / f"{result.seed}-{model}.jsonl", content)
+            # only the first failure is made smaller, because this takes time
+            if result.outcome is Outcome.VIOLATED and self._totals.verdicts[Outcome.VIOLATED] == 1:
+                smaller: list[Result] = []
+                try:
+                    self._shrink(result, results, smaller.append)
+                finally:  # Ctrl-C keeps the smallest plan so far
+                    if smaller:
+                        files, result = runs.keep(smaller[-1], self._out), smaller[-1]
+        finally:  # if the files cannot be saved, the seed is all that the user has
+            self._show(result, files)
+
+    def _shrink(
+        self, result: Result, results: Generator[Result, None, None], progress: Callable[[Result], None]
+    ) -> None:
         if self._campaign.without:
             results.close()  # the campaign ends here, and the shrinking needs the cores
             if not self._as_json:
@@ -194,25 +231,29 @@ class Report:
             printing.line(
                 f"seed {result.seed} is violated; making its plan smaller takes at most two minutes", err=True
             )
-        try:
-            result = executor.smaller(result, self._jobs)
-        finally:  # Ctrl-C must not lose the failure
-            self._show(result)
+        executor.smaller(result, self._jobs, progress)
 
     def _failures(self) -> int:
         return self._totals.seeds - self._totals.verdicts[Outcome.HOLDS]
 
-    def _show(self, result: Result) -> None:
-        files = runs.keep(result, self._out)
+    def _show(self, result: Result, files: dict[str, Path]) -> None:
         if self._as_json:
             self._entries.append(runs.fields(result, files) | {"replay": result.replay})
         elif not self._campaign.is_long or (result.outcome and self._failures() <= MOST_FAILURES):
             runs.print_result(result, files)
 
+    def _print_end(self) -> None:
+        if self._as_json:
+            printing.json_line(self._json())
+        else:
+            self._print_totals()
+
     def _json(self) -> dict[str, Any]:
         return {
             **self._totals.as_json(),
+            **({"verdict": "unknown"} if self._error is not None and not self._totals.worst else {}),
             "interrupted": self._interrupted,
+            "error": self._error,
             "repeat": self._campaign.command(self._totals.seeds),
             **({} if self._coverage is None else {"coverage": _coverage_as_json(self._coverage)}),
             "seeds": self._entries,
@@ -226,7 +267,7 @@ class Report:
         totals.print(missed=self._coverage is None)
         if self._coverage is not None and totals.seeds:
             _print_coverage(self._coverage)
-        if totals.seeds and (campaign.minutes is not None or self._interrupted):
+        if totals.seeds and (campaign.minutes is not None or self._interrupted or self._error is not None):
             printing.line(f"repeat: {campaign.command(totals.seeds)}")
         if not totals.verdicts[Outcome.VIOLATED]:
             for name in campaign.without:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 import attrs
@@ -37,11 +38,13 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
     from tautolog.drawing.watching import Watch
     from tautolog.sim.plan import PlanError, read
 
+    if page is not None:
+        _check_page(page, path, as_json=as_json)
     try:
         known = known_bug(str(path)) if str(path) in Protection.__members__ else None
         plan = known or read(path)
     except PlanError as error:
-        raise Usage(str(error)) from error
+        raise Usage(f"{error}{_advice(path)}") from error
     for name in fixes:
         if name not in plan.without:
             switched_off = ", ".join(plan.without) or "nothing"
@@ -51,6 +54,9 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
         result = run_plan(attrs.evolve(plan, without=[name for name in plan.without if name not in fixes]), watch)
     except PlanError as error:
         raise Usage(f"plan {path}: {error}") from error
+    for kind in ("features", "clients"):
+        if absent := [name for name in plan.workload.get(kind, []) if name not in result.plan.workload[kind]]:
+            printing.problem(f"the plan names {kind} that this run does not have: {', '.join(absent)}")
     if page is not None and watch is not None:
         write(page, render_page(watch, result, f"{path.stem}: {result.outcome}"))
     changes = differences(plan, result.plan)
@@ -66,3 +72,23 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
         else:
             printing.line("this is the same run as before")
     return (0, 2, 1)[result.outcome]
+
+
+def _check_page(page: Path, plan: Path, *, as_json: bool) -> None:
+    if as_json and str(page) == "-":
+        raise Usage("--html - and --json both need standard output; give --html a file")
+    with suppress(OSError):  # usually the page does not exist yet
+        if page.samefile(plan):
+            raise Usage(f"--html {page}: this would overwrite the plan; choose another file")
+
+
+def _advice(path: Path) -> str:
+    """The end of the message for something that is not a plan."""
+    from tautolog.core.protections import Protection
+
+    with suppress(OSError):
+        if path.suffix in {".jsonl", ".html"} and path.with_suffix(".json").is_file():
+            return f"; the plan of this run is {path.with_suffix('.json')}"
+        if not path.exists() and any(str(path).upper() in name for name in Protection):
+            return "; `tautolog simulate --without list` prints the full names of the protections"
+    return ""

@@ -19,7 +19,7 @@ from tautolog.cli.runs import FALLBACK, make_folder
 if TYPE_CHECKING:
     from tautolog.campaign.run import Result
 
-_RANGE = re.compile(r"([0-9]+)(?:\.\.([0-9]+))?", re.ASCII)
+_RANGE = re.compile(r"([0-9]{1,99})(?:\.\.([0-9]{1,99}))?", re.ASCII)
 _DASK = re.compile(r"dask://.+:[0-9]+", re.ASCII)
 _MOST = 2**63 - 1
 
@@ -90,9 +90,10 @@ def simulate(
     The seed decides the clients, the settings and the faults. The same seed always gives the same run. At the end the faults
     stop, the clients finish, everything is read once more, and the checkers decide.
 
-    To look for bugs, use `--profile swarm --minutes 10`. Ctrl-C ends a campaign early, and prints its totals.
+    To look for bugs, use `--profile swarm --minutes 10`. Ctrl-C or SIGTERM ends a campaign early, and prints its totals.
 
-    Exit codes: 0 all seeds hold, 1 one is violated, 2 one is unknown, 130 all seeds before Ctrl-C hold.
+    Exit codes: 0 all seeds hold, 1 one is violated, 2 one is unknown or a worker was killed, 74 the disk is full, 130 all seeds
+    before Ctrl-C hold.
     """
     from tautolog.campaign.coverage import measured
     from tautolog.campaign.profiles import PROFILES
@@ -101,19 +102,23 @@ def simulate(
     from tautolog.net.node import Fsync
 
     if "list" in without:
-        _list_protections()
+        _print_list(_protections(), as_json=as_json)
         return 0
     _check_protections(without)
     profile = profile or _default_profile(without, timed=minutes is not None, traced=trace is not None)
     if profile == "list":
-        for known in PROFILES.values():
-            printing.line(f"{known.name}: {known.text}")
+        _print_list({known.name: known.text for known in PROFILES.values()}, as_json=as_json)
         return 0
     if profile not in PROFILES:
         raise Usage(f"--profile {profile}: there is no such profile; choose one of {', '.join(PROFILES)}")
+    if fsync is not None and PROFILES[profile].fsync not in {None, fsync}:
+        raise Usage(f"--fsync {fsync}: the profile {profile} always runs with --fsync {PROFILES[profile].fsync}")
     if executor is not None and (not _DASK.fullmatch(executor) or jobs > 1 or doublecheck):
         raise Usage(f"--executor {executor}: expected dask://HOST:PORT, without --jobs and --doublecheck")
-    wanted = _range(seeds or ("0..9999" if without else "0..9")) if seeds or minutes is None else range(sys.maxsize)
+    if seeds is not None:
+        wanted = _range(seeds)
+    else:
+        wanted = range(sys.maxsize if minutes is not None else 10_000 if without else 10)
     if minutes is not None and len(wanted) == 1:
         raise Usage(f"--minutes: --seeds {seeds} is only one seed; give a range A..B, or leave out --seeds")
     if trace is not None:
@@ -131,14 +136,24 @@ def simulate(
         return report.follow(results)
 
 
-def _list_protections() -> None:
+def _print_list(texts: dict[str, str], *, as_json: bool) -> None:
+    if as_json:
+        printing.json_line(texts)
+        return
+    for name, text in texts.items():
+        printing.line(f"{name}: {text}")
+
+
+def _protections() -> dict[str, str]:
     from tautolog.core.protections import Protection
     from tautolog_spec.bugs import find_bug
 
+    titles = {}
     for name in Protection:
         bug = find_bug(name)
         assert bug is not None
-        printing.line(f"{name}: {bug.title}")
+        titles[str(name)] = bug.title
+    return titles
 
 
 def _check_protections(without: tuple[str, ...]) -> None:
@@ -167,7 +182,7 @@ def _default_profile(without: tuple[str, ...], *, timed: bool, traced: bool) -> 
 def _range(text: str) -> range:
     match = _RANGE.fullmatch(text)
     if match is None:
-        raise Usage(f"--seeds {text}: expected A..B, as in 0..99")
+        raise Usage(f"--seeds {text:.60}: expected A..B, as in 0..99")
     first = int(match[1])
     last = first if match[2] is None else int(match[2])
     if last < first:

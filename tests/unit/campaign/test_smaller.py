@@ -27,6 +27,16 @@ def test_client_with_a_fault_can_be_missing_in_a_constant_workload(monkeypatch):
     assert executor.smaller(failure) is failure
 
 
+def test_smaller_plan_that_crashes_the_simulator_is_left_out(monkeypatch):
+    verdict = SimpleNamespace(forbidden=("vanished",), cause=None)
+    failure, small = (SimpleNamespace(verdict=verdict, plan=name) for name in ("large", "small"))
+    monkeypatch.setattr(executor, "run_plan", {"small": small}.__getitem__)
+    monkeypatch.setattr(executor, "shrink", lambda _, first_failing: first_failing(["crashing", "small"]))
+    found = []
+    assert executor.smaller(failure, 1, found.append) is small
+    assert found == [small]
+
+
 def smallest(plan, fails):
     return shrink(plan, lambda plans: next((number for number, one in enumerate(plans) if fails(one)), None))
 

@@ -11,6 +11,7 @@ from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.cli.errors import Usage
 from tautolog.cli.replay import replay
+from tautolog.sim.plan import Plan
 
 FIX = "KIP_106_CLEAN_ELECTION"
 
@@ -150,3 +151,26 @@ def test_name_of_a_protection_runs_its_known_bug():
     assert "this is the same run as before" in shown.output
     mended = CliRunner().invoke(replay, [name, "--with", name], standalone_mode=False)
     assert mended.return_value == 0, mended.output
+
+
+def test_page_must_not_replace_the_plan_or_the_json(run, tmp_path):
+    assert "would overwrite the plan" in run("{}", "--html", str(tmp_path / "plan.json")).exception.message
+    assert "both need standard output" in run("{}", "--html", "-", "--json").exception.message
+
+
+@pytest.mark.parametrize(
+    ("name", "advice"),
+    [("5.jsonl", "the plan of this run is 5.json"), ("kip_101", "prints the full names"), ("6.json", "directory$")],
+)
+def test_something_else_than_a_plan_gets_advice(name, advice, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for saved in ("5.json", "5.jsonl"):
+        (tmp_path / saved).write_text("{}\n{}\n")
+    with pytest.raises(Usage, match=advice):
+        replay.main([name], standalone_mode=False)
+
+
+def test_client_that_the_run_does_not_have_is_named(run):
+    workload = {"profile": "swarm", "brokers": 1, "seconds": 1, "features": [], "clients": ["producer-1", "prodcer-2"]}
+    ended = run(Plan(0, settings={"fsync": "always", "constant": []}, workload=workload).text())
+    assert ended.stderr == "tautolog: the plan names clients that this run does not have: prodcer-2\n"

@@ -5,7 +5,9 @@ import itertools
 import json
 import math
 import re
+import signal
 import sys
+from concurrent.futures import BrokenExecutor
 from contextlib import nullcontext
 from types import SimpleNamespace
 
@@ -66,7 +68,7 @@ def run(tmp_path, monkeypatch):
     def command(finished, *arguments):
         finished = finished if isinstance(finished, list) else [finished]
         monkeypatch.setattr(executor, "run_seeds", lambda *_: finished)
-        monkeypatch.setattr(executor, "smaller", lambda failure, _: failure)
+        monkeypatch.setattr(executor, "smaller", lambda failure, *_: failure)
         ended = CliRunner().invoke(simulate, ["--seeds", "7", *arguments], standalone_mode=False)
         assert ended.exception is None
         return ended.return_value, ended.output
@@ -222,7 +224,7 @@ def test_campaign_without_a_fix_stops_its_workers_and_reports_before_it_shrinks(
             click.echo("workers stop")
 
     monkeypatch.setattr(executor, "run_seeds", run_seeds)
-    monkeypatch.setattr(executor, "smaller", lambda failure, _: click.echo("shrinking") or failure)
+    monkeypatch.setattr(executor, "smaller", lambda failure, *_: click.echo("shrinking") or failure)
     arguments = ["--without", "KIP_101_TRUNCATE_BY_EPOCH", "--out", str(tmp_path)]
     said = CliRunner().invoke(simulate, arguments, standalone_mode=False).output
     assert re.match(r"workers stop\nfound after \d+\.\d s\nshrinking\nseed 7: violated", said)
@@ -244,7 +246,7 @@ def test_too_many_seeds_are_refused():
 def timed(tmp_path, monkeypatch):
     """Runs `tautolog simulate`, where `make` gives the result of a seed, which takes 25 seconds. Returns the end of the command."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(executor, "smaller", lambda failure, _: failure)
+    monkeypatch.setattr(executor, "smaller", lambda failure, *_: failure)
 
     def command(make, line):
         monkeypatch.setattr(campaigns, "time", SimpleNamespace(perf_counter=itertools.count(0, 25).__next__))
@@ -299,6 +301,71 @@ def test_ctrl_c_during_the_shrinking_keeps_the_failure(timed, monkeypatch, tmp_p
     assert (tmp_path / "tautolog-simulation" / "0.json").exists()
 
 
+def test_ctrl_c_during_the_shrinking_keeps_the_smallest_plan_so_far(timed, monkeypatch, tmp_path):
+    saved = tmp_path / "tautolog-simulation" / "0.json"
+
+    def smaller(failure, _, progress):
+        assert plans.read(saved) == failure.plan  # kill -9 would not lose it
+        progress(attrs.evolve(failure, plan=attrs.evolve(failure.plan, faults=()), digest="abc"))
+        interrupt()
+
+    monkeypatch.setattr(executor, "smaller", smaller)
+    assert timed(lambda seed: result(lost=True, seed=seed), "--minutes 5").stdout.startswith("seed 0: violated abc ")
+    assert plans.read(saved).faults == ()
+
+
+def test_sigterm_prints_the_totals(timed):
+    before = signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    try:
+        ended = timed(lambda seed: (seed == 2 and signal.raise_signal(signal.SIGTERM)) or holding(seed), "--seeds 0..9")
+    finally:
+        after = signal.signal(signal.SIGTERM, before)
+    assert (ended.return_value, after) == (130, signal.SIG_IGN)
+    assert "\n2 seeds: 2 holds; " in ended.stdout
+
+
+def ending_with(error, *, lost=False):
+    def make(seed):
+        if seed == 2:
+            raise error
+        return result(lost=lost, seed=seed)
+
+    return make
+
+
+@pytest.mark.parametrize(("lost", "code", "verdict"), [(False, 2, "unknown"), (True, 1, "violated")])
+def test_killed_worker_ends_the_campaign_with_its_totals(lost, code, verdict, timed):
+    ended = timed(ending_with(BrokenExecutor(), lost=lost), "--json")
+    document = json.loads(ended.stdout)
+    assert (ended.return_value, document["verdict"], len(document["seeds"])) == (code, verdict, 2)
+    assert document["error"].endswith("seed 2 is the first without a result")
+    assert ended.stderr == f"tautolog: {document['error']}\n"
+
+
+def test_crash_in_one_seed_keeps_the_results_of_the_others(monkeypatch, capsys):
+    monkeypatch.setattr(executor, "run_seeds", lambda seeds, *_: map(ending_with(RunFailed("seed 2")), seeds))
+    with pytest.raises(RunFailed):
+        simulate.main(["--json"], standalone_mode=False)
+    document = json.loads(capsys.readouterr().out)
+    assert (document["verdict"], document["holds"], document["error"]) == ("unknown", 2, "seed 2")
+
+
+def test_failure_is_printed_if_it_cannot_be_saved(monkeypatch, capsys, tmp_path):
+    (tmp_path / "7.jsonl").mkdir()
+    monkeypatch.setattr(executor, "run_seeds", lambda *_: [result(lost=True)])
+    with pytest.raises(Usage, match=r"7\.jsonl"):
+        simulate.main(["--seeds", "7", "--out", str(tmp_path)], standalone_mode=False)
+    said = capsys.readouterr().out
+    assert said.startswith("seed 7: violated")
+    assert said.endswith(" --seeds 7..7\n")
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["7.json", "7.jsonl"]
+
+
+def test_lists_can_be_json(run):
+    assert list(json.loads(run([], "--profile", "list", "--json")[1])) == list(PROFILES)
+    assert list(json.loads(run([], "--without", "list", "--json")[1])) == list(Protection)
+
+
 def test_failure_of_swarm_names_its_features(run):
     failed = result(lost=True)
     workload = {"profile": "swarm", "brokers": 3, "features": ["admin", "compaction"]}
@@ -317,6 +384,9 @@ def test_seeds_choose_their_fsync_unless_the_user_does(arguments, fsync, monkeyp
 @pytest.mark.parametrize(
     ("line", "words"),
     [
+        ("--seeds=", "expected A..B"),
+        pytest.param(f"--seeds {'9' * 5000}", "expected A..B", id="many digits"),
+        ("--profile control-unsynced --fsync always", "always runs with --fsync never"),
         ("--minutes 0", "is not in the range"),
         ("--minutes soon", "write a number of minutes"),
         ("--minutes 1 --seeds 5", "--seeds 5 is only one seed"),
