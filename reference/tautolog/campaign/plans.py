@@ -25,6 +25,7 @@ from tautolog.core.protections import Protection
 from tautolog.drawing.watching import Watch
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Choices, Constant, Seeded
+from tautolog.sim.faults import FAULTS
 from tautolog.sim.plan import Plan, PlanError, read
 from tautolog.sim.shrinking import STREAMS
 
@@ -37,12 +38,15 @@ MODELS: Final = ("quorum", "replication-elr", "groups")
 """The models that a plan can name."""
 MEMBER_OPTIONS: Final = {"instance_id": (str, NoneType), "session_timeout_ms": (int,), "max_poll_interval_ms": (int,)}
 """The options of a group's member that a plan can set."""
+_OF_BROKERS: Final = ("disk", "cluster")
+"""Like `wipe`, the faults of these layers mean nothing for a client."""
 
 
-def run_plan(plan: Plan, watch: Watch | None = None) -> Result:
+def run_plan(plan: Plan, watch: Watch | None = None, *, all_clients: bool = False) -> Result:
     """Run a plan. The result has the same digest as the plan, if the code is the same. Raises `PlanError`.
 
-    `watch` observes the run, and does not change it.
+    `watch` observes the run, and does not change it. A client of the plan that the run does not have is left out, or with
+    `all_clients` an error.
     """
     work, fsync, constant = plan.workload, plan.settings.get("fsync"), plan.settings.get("constant")
     if "test" in work:
@@ -83,6 +87,10 @@ def run_plan(plan: Plan, watch: Watch | None = None) -> Result:
         raise PlanError(f"has a workload with {work['brokers']} brokers, but the limit is {MOST_BROKERS}")
     if not isinstance(work.get("clients"), list) or any(type(name) is not str for name in work["clients"]):
         raise PlanError("has a workload without a list of 'clients'")
+    for fault in plan.faults:
+        needs_broker = fault.kind == "wipe" or FAULTS[fault.kind].layer in _OF_BROKERS
+        if needs_broker and fault.target[0] in work["clients"]:
+            raise PlanError(f"has the fault {fault.kind} on the client {fault.target[0]}, but it needs a broker")
     profile = attrs.evolve(PROFILES[work["profile"]], brokers=work["brokers"], seconds=work["seconds"])
     choices = Constant(Seeded(plan.seed), constant)
     run = Run(
@@ -102,6 +110,9 @@ def run_plan(plan: Plan, watch: Watch | None = None) -> Result:
     if watch is not None:
         watch.attach(run.world, run.recorder.clients)
     result = run.execute()
+    absent = set(work["clients"]) - set(result.plan.workload["clients"])
+    if all_clients and absent:
+        raise PlanError(f"has the client {min(absent)}, which is not in the run; correct or remove this name")
     settings = {**plan.settings, "tautolog": __version__}
     ran = attrs.evolve(plan, faults=result.plan.faults, settings=settings, digest=result.digest)
     if profile.swarm:  # a feature can depend on others, on the brokers and on `fsync`, and a client on a feature

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import attrs
 import click
 
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
+
+if TYPE_CHECKING:
+    from tautolog.sim.plan import Plan
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
@@ -50,8 +54,10 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
             switched_off = ", ".join(plan.without) or "nothing"
             raise Usage(f"--with {name}: the plan does not switch off this protection; it switches off {switched_off}")
     watch = None if page is None else Watch()
+    wanted = attrs.evolve(plan, without=[name for name in plan.without if name not in fixes])
     try:
-        result = run_plan(attrs.evolve(plan, without=[name for name in plan.without if name not in fixes]), watch)
+        # A client may leave with a feature that the user has removed. But a name that the user has typed must exist.
+        result = run_plan(wanted, watch, all_clients=_clients_were_edited(plan))
     except PlanError as error:
         raise Usage(f"plan {path}: {error}") from error
     for kind in ("features", "clients"):
@@ -72,6 +78,10 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
         else:
             printing.line("this is the same run as before")
     return (0, 2, 1)[result.outcome]
+
+
+def _clients_were_edited(plan: Plan) -> bool:
+    return isinstance(plan.settings.get("checksums"), dict) and "clients" in (plan.edited() or ())
 
 
 def _check_page(page: Path, plan: Path, *, as_json: bool) -> None:

@@ -25,6 +25,8 @@ VERSION: Final = 1
 _DIGEST: Final = re.compile(r"[0-9a-f]*", re.ASCII)
 _LEAST_AMOUNTS: Final = {"clock-drift": -999_999, "clock-back": -math.inf}
 """The kinds of faults whose amount can be negative. A clock that drifts by -1,000,000 parts per million stands still."""
+MOST_AMOUNT: Final = 1 << 40
+"""The limit of an amount in both directions. A clock can jump by 34 years, and its time still fits into the records."""
 
 
 class PlanError(ValueError):
@@ -139,6 +141,8 @@ def _fault(data: Any) -> Fault:
     least = _LEAST_AMOUNTS.get(data["kind"], 0)
     if any(type(number) is not int for number in numbers) or min(numbers[:2]) < 0 or data["amount"] < least:
         raise PlanError(f"has a fault with a wrong time or amount: {json.dumps(data)}")
+    if abs(data["amount"]) > MOST_AMOUNT:
+        raise PlanError(f"has a fault with an amount beyond {MOST_AMOUNT}: {json.dumps(data)}")
     kinds = [type(target) for target in targets] if isinstance(targets, list) else []
     if kinds != [str] * FAULTS[data["kind"]].targets or any(one[:1] == "@" and one not in ROLES for one in targets):
         raise PlanError(f"has a fault with a wrong target: {json.dumps(data)}")
