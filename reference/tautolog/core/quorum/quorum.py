@@ -330,9 +330,11 @@ class Quorum(Member):
         own = ReplicaState(self.node_id, self.directory_id, self.log.end_offset, now, now)
 
         def state(node_id: int) -> ReplicaState:
-            known = progress.get(node_id)
-            if known is None:
-                return ReplicaState(node_id, log_end_offset=-1, last_fetch_timestamp=-1, last_caught_up_timestamp=-1)
+            known, voter = progress.get(node_id), self.voters.get(node_id)
+            # A voter is a node with one disk. The fetches of this node with another disk count for no commit.
+            if voter is not None and (known is None or not self.voters.has(node_id, known.directory_id)):
+                return ReplicaState(node_id, voter.voter_directory_id, -1, -1, -1)
+            assert known is not None
             return ReplicaState(node_id, known.directory_id, known.end_offset, known.fetched_ms, known.caught_up_ms)
 
         voters = [own if voter == self.node_id else state(voter) for voter in self.voters.ids]
