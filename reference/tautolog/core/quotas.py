@@ -3,6 +3,8 @@
 A quota belongs to a user, to a client id, or to both, or it is the default for one of them. The most specific quota of a client counts.
 All clients that it names share it. If they exceed it, their connection is not served until their rate is right again. So their last
 answer is complete. Kafka differs here: it removes the records from the answer, and a batch that exceeds the quota is never delivered.
+
+The active controller also limits the partitions that a user creates and deletes in a second (KIP-599).
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from collections.abc import Iterator
 from typing import Final, TypeAlias
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.metadata.image import Entity
+from tautolog.core.metadata.image import Entity, Image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import QuotaPart
 from tautolog.core.node import Mute, Peer
@@ -22,6 +24,7 @@ PRODUCED: Final = "producer_byte_rate"
 CONSUMED: Final = "consumer_byte_rate"
 REQUESTS: Final = "request_percentage"
 CONNECTIONS: Final = "connection_creation_rate"
+MUTATIONS: Final = "controller_mutation_rate"
 
 USER, CLIENT_ID, IP = "user", "client-id", "ip"
 
@@ -47,6 +50,8 @@ class Quotas:
         self._used_until: dict[_Group, float] = {}
         """The time until which each group has used its quota, in milliseconds. A group that was idle has some seconds left over."""
         self._sweep_at = _MANY
+        self._mutated_until: dict[tuple[str, float], float] = {}
+        """The same for the mutations of each user and rate. They have a window of their own."""
 
     def count(self, key: str, peer: Peer, client_id: str | None, size: int) -> int:
         """Count bytes of a client. Return how many milliseconds it has to wait, and mute its connection for this time."""
@@ -85,6 +90,29 @@ class Quotas:
         found = quotas.get((QuotaPart(IP, address),)) or quotas.get((QuotaPart(IP, None),), {})
         return found.get(CONNECTIONS)
 
+    def limits_mutations(self, peer: Peer) -> bool:
+        """Whether the controller must count the mutations of this request. A node's own requests have no forwarder, and no limit."""
+        return peer.forwarder is not None and mutation_rate(self._metadata.image, peer) is not None
+
+    def count_mutations(self, peer: Peer, partitions: int) -> int:
+        """Count the created or deleted partitions of one topic, or else return how many milliseconds the user must wait for that.
+
+        As in Kafka, a user without a debt may make a change of any size. Otherwise a large topic could never be created.
+        """
+        rate = mutation_rate(self._metadata.image, peer)
+        assert rate is not None
+        now_ms = self._runtime.now.monotonic_ms
+        window = self._config.get_int("controller.quota.window.size.seconds")
+        idle_ms = now_ms - 1000 * window * self._config.get_int("controller.quota.window.num")
+        user = peer.principal, rate
+        if user not in self._mutated_until:
+            self._mutated_until = {one: until for one, until in self._mutated_until.items() if until > idle_ms}
+        used_until = max(self._mutated_until.get(user, idle_ms), idle_ms)
+        if used_until > now_ms:
+            return math.ceil(used_until) - now_ms
+        self._mutated_until[user] = min(used_until + partitions * 1000 / rate, now_ms + _LONGEST_MS)
+        return 0
+
     def most(self, peer: Peer, client_id: str | None) -> int | None:
         """Return how many bytes one fetch of this client may return, or None if it has no quota."""
         found = self._find(CONSUMED, peer, client_id) if self._metadata.image.quotas else None
@@ -115,6 +143,14 @@ class Quotas:
                 kinds = {part.entity_type for part in entity}
                 return key, user if USER in kinds else None, client_id if CLIENT_ID in kinds else None, limit
         return None
+
+
+def mutation_rate(image: Image, peer: Peer) -> float | None:
+    """Return how many partitions this user may create and delete in a second, or None if it has no such quota."""
+    for name in (peer.principal.partition(":")[2], None):
+        if (rate := image.quotas.get((QuotaPart(USER, name),), {}).get(MUTATIONS)) is not None:
+            return rate
+    return None
 
 
 def _entities(user: str, client_id: str) -> Iterator[Entity]:

@@ -24,7 +24,8 @@ from tautolog.core.messages.create_topics import (
 )
 from tautolog.core.metadata import names
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import ITSELF, Answer, Outcome
+from tautolog.core.node import ITSELF, Answer, Outcome, Peer
+from tautolog.core.quotas import mutation_rate
 from tautolog.core.runtime import Runtime
 
 CREATE_TOPICS: Final = api_keys.CREATE_TOPICS, (7, 7)
@@ -44,10 +45,12 @@ class TopicCreation:
         self._reported: dict[str, int] = {}
         """The last refusal of each internal topic."""
 
-    def create(self, wanted: Sequence[str], then: Then, configs: Mapping[str, str] | None = None) -> None:
+    def create(
+        self, wanted: Sequence[str], then: Then, configs: Mapping[str, str] | None = None, client: Peer = ITSELF
+    ) -> None:
         """Create the topics that do not exist, with these configs.
 
-        `then` gets an error code for each name; NONE means that the topic exists now.
+        `then` gets an error code for each name; NONE means that the topic exists now. The partitions count for the quota of `client`.
         """
         missing = [name for name in wanted if name not in self._metadata.image.topics]
         if not missing:
@@ -56,16 +59,20 @@ class TopicCreation:
         topics = [self._topic(name) for name in missing]
         for topic in topics:
             topic.configs += [CreatableTopicConfig(*item) for item in (configs or {}).items()]
-        self._send(topics, wanted, then)
+        self._send(topics, wanted, then, client)
 
-    def create_as_given(self, topics: Sequence[CreatableTopic], then: Then) -> None:
+    def create_as_given(self, topics: Sequence[CreatableTopic], then: Then, client: Peer) -> None:
         """Like `create`, for topics with their own partitions and configs."""
-        self._send(list(topics), [topic.name for topic in topics], then)
+        self._send(list(topics), [topic.name for topic in topics], then, client)
 
-    def _send(self, topics: list[CreatableTopic], wanted: Sequence[str], then: Then) -> None:
+    def _send(self, topics: list[CreatableTopic], wanted: Sequence[str], then: Then, client: Peer) -> None:
+        if mutation_rate(self._metadata.image, client) is None:
+            client = (
+                ITSELF  # this broker has checked the permissions, so the controller needs the client only for its quota
+            )
         body = CreateTopicsRequest(topics, TIMEOUT_MS)
         created = partial(self._created, then, wanted)
-        self._channel.send(*CREATE_TOPICS, body, created, timeout_ms=TIMEOUT_MS, client=ITSELF)
+        self._channel.send(*CREATE_TOPICS, body, created, timeout_ms=TIMEOUT_MS, client=client)
 
     def _created(self, then: Then, wanted: Sequence[str], outcome: Outcome) -> None:
         errors = dict.fromkeys(wanted, ErrorCode.NONE)

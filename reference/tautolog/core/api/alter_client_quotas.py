@@ -1,7 +1,10 @@
 """AlterClientQuotas, versions 0-1: set or remove quotas of users, client ids and addresses (KIP-546).
 
-The quota `controller_mutation_rate` is not supported, and is refused with INVALID_REQUEST. The valid changes of a request are made
-together. More than 10,000 entities or changes are refused with POLICY_VIOLATION.
+The valid changes of a request are made together. More than 10,000 entities or changes are refused with POLICY_VIOLATION.
+
+`controller_mutation_rate` (KIP-599) differs from Kafka in two points. Only a user can have it; for a client id it is refused with
+INVALID_REQUEST. And old versions of CreateTopics, CreatePartitions and DeleteTopics get THROTTLING_QUOTA_EXCEEDED too. Kafka executes
+them and delays their connection, which a client can avoid with a new one.
 """
 
 from __future__ import annotations

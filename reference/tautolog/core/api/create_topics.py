@@ -14,7 +14,7 @@ from tautolog.core.api._sliced import now_or_in_slices
 from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.definitions import Source
 from tautolog.core.controller.controller import not_controller
-from tautolog.core.controller.creation import DUPLICATE_NAME, Refusal
+from tautolog.core.controller.creation import DUPLICATE_NAME, THROTTLED, Refusal
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.messages.create_topics import (
@@ -32,10 +32,10 @@ from tautolog.core.slices import Work
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Create the valid topics, and answer with an error for the others. A duplicate name gets one error and no topic."""
-    now_or_in_slices(broker, peer, request, _creating(broker, request))
+    now_or_in_slices(broker, peer, request, _creating(broker, peer, request))
 
 
-def _creating(broker: Services, request: Request) -> Work:
+def _creating(broker: Services, peer: Peer, request: Request) -> Work:
     body = request.body
     assert isinstance(body, CreateTopicsRequest)
     counts = Counter(topic.name for topic in body.topics)
@@ -44,6 +44,13 @@ def _creating(broker: Services, request: Request) -> Work:
     if broker.quorum.leader is None:  # it has resigned meanwhile
         broker.reply(request.token, not_controller(CreateTopicsResponse), Durable.NOTHING)
         return
+    waits: dict[str, int] = {}
+    if broker.quotas.limits_mutations(peer) and not body.validate_only:
+        for name in (topic.name for topic in single if topic.name not in broker.controller.image.topics):
+            records = drafts[name].records if name in drafts else ()  # an invalid topic has no draft, and costs nothing
+            if wait_ms := broker.quotas.count_mutations(peer, sum(isinstance(one, PartitionRecord) for one in records)):
+                waits[name] = wait_ms
+        single = [topic for topic in single if topic.name not in waits]
     outcomes = broker.controller.create_topics(single, drafts, validate_only=body.validate_only)
     results = []
     inherited = _inherited(broker)
@@ -54,7 +61,8 @@ def _creating(broker: Services, request: Request) -> Work:
             configs = _configs(inherited, topic) if request.version >= 5 else []
             results.append(_created(topic.name, outcome, configs))
     results += (_refused(name, DUPLICATE_NAME) for name, count in counts.items() if count > 1)
-    broker.controller.answer(request.token, CreateTopicsResponse(0, results))
+    results += (_refused(name, THROTTLED) for name in waits)
+    broker.controller.answer(request.token, CreateTopicsResponse(max(waits.values(), default=0), results))
 
 
 def _created(

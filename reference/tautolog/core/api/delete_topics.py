@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
-from tautolog.core.controller.creation import DUPLICATE_NAME, Refusal
+from tautolog.core.controller.creation import DUPLICATE_NAME, THROTTLED, Refusal
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.messages.delete_topics import (
@@ -25,7 +25,7 @@ from tautolog.core.services import Services
 _NAMED_BY_BOTH: Final = "The provided topic name maps to an ID that was already supplied."
 
 
-def handle(broker: Services, peer: Peer, request: Request) -> DeleteTopicsResponse | None:  # noqa: ARG001  # every handler is called alike
+def handle(broker: Services, peer: Peer, request: Request) -> DeleteTopicsResponse | None:
     """Delete each topic, or answer with an error for it. A duplicate topic gets an error and is not deleted."""
     body = request.body
     assert isinstance(body, DeleteTopicsRequest)
@@ -48,10 +48,15 @@ def handle(broker: Services, peer: Peer, request: Request) -> DeleteTopicsRespon
                 results.append(DeletableTopicResult(name, topic_id, outcome.error, outcome.message))
             else:
                 chosen.append(outcome)
+    waits: dict[str, int] = {}
+    if broker.quotas.limits_mutations(peer):
+        waits = {topic.name: broker.quotas.count_mutations(peer, len(topic.partitions)) for topic in chosen}
+        results += (DeletableTopicResult(one.name, one.topic_id, *THROTTLED) for one in chosen if waits[one.name])
+        chosen = [topic for topic in chosen if not waits[topic.name]]
     refusal = broker.controller.delete_topics(chosen)
     error, text = refusal or (ErrorCode.NONE, None)
     results += (DeletableTopicResult(topic.name, topic.topic_id, error, text) for topic in chosen)
-    broker.controller.answer(request.token, DeleteTopicsResponse(0, results))
+    broker.controller.answer(request.token, DeleteTopicsResponse(max(waits.values(), default=0), results))
     return None
 
 

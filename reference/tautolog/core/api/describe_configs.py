@@ -1,13 +1,13 @@
 """DescribeConfigs, versions 1-4: show the configs of topics, brokers, groups, client metrics subscriptions and loggers.
 
 The answer has all configs of Kafka 4.4, with their source. The values of passwords are not shown. `docs/reference/configs.md` says which configs
-have an effect.
+have an effect. A request that names `allow.everyone.if.no.acl.found` gets its value, which Kafka hides.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.definitions import Definition, Resource, Source
@@ -28,6 +28,8 @@ from tautolog.core.node import Peer, Request
 from tautolog.core.services import Services
 
 _Result = DescribeConfigsResourceResult
+_OPEN_TO_ALL = "allow.everyone.if.no.acl.found"
+"""`tautolog tenant add` must know it, because tenants are separate only if it is false."""
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeConfigsResponse:  # noqa: ARG001  # every handler is called alike
@@ -67,7 +69,7 @@ def _entries(broker: Services, resource: DescribeConfigsResource) -> Iterable[_R
     if kind == Resource.BROKER:
         if not name:
             return _of_all_brokers(broker)
-        return _not_this_broker(broker, name, " or empty string,") or _broker(broker)
+        return _not_this_broker(broker, name, " or empty string,") or _broker(broker, resource.configuration_keys or ())
     if kind == Resource.BROKER_LOGGER:
         if not name:
             return Refusal(bad, "Broker id must not be empty")
@@ -104,13 +106,13 @@ def _topic(broker: Services, name: str) -> Iterable[_Result] | Refusal:
     ]
 
 
-def _broker(broker: Services) -> Iterable[_Result]:
+def _broker(broker: Services, wanted: Collection[str]) -> Iterable[_Result]:
     config = broker.config
     known = definitions.broker()
     entries = [
         _entry(d, config.text(name), effective.broker_synonyms(config, name), "brokerconfigs")
         for name, d in known.items()
-        if not d.internal
+        if not d.internal or (name == _OPEN_TO_ALL and name in wanted)
     ]
     unknown = dict.fromkeys(name for _, layer in config.all_layers() for name in layer if name not in known)
     entries += (_unlisted(config.text(name), effective.broker_synonyms(config, name), name) for name in unknown)

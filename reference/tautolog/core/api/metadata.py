@@ -114,10 +114,12 @@ def _answer(broker: Services, peer: Peer, request: Request) -> MetadataResponse 
         topics=topics,
         cluster_authorized_operations=CLUSTER_OPERATIONS if wants_cluster else NOT_ASKED,
     )
-    return _create_missing(broker, request, answer) if allowed else answer
+    return _create_missing(broker, peer, request, answer) if allowed else answer
 
 
-def _create_missing(broker: Services, request: Request, answer: MetadataResponse) -> MetadataResponse | None:
+def _create_missing(
+    broker: Services, peer: Peer, request: Request, answer: MetadataResponse
+) -> MetadataResponse | None:
     """Create the unknown topics of an answer. Return it, or None if it is sent when the controller has decided."""
     unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     missing = {topic.name or "": topic for topic in answer.topics if topic.error_code == unknown}
@@ -135,7 +137,7 @@ def _create_missing(broker: Services, request: Request, answer: MetadataResponse
                 missing[name].error_code = error
         broker.reply(request.token, answer)
 
-    broker.topic_creation.create(list(missing)[:CREATED_AT_ONCE], created)
+    broker.topic_creation.create(list(missing)[:CREATED_AT_ONCE], created, client=peer)
     return None
 
 

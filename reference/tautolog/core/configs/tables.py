@@ -319,11 +319,11 @@ telemetry.max.bytes|unused|int|1048576|1..|low
 quota.window.num|works|int|11|1..|low
 replication.quota.window.num|unused|int|11|1..|low
 alter.log.dirs.replication.quota.window.num|unused|int|11|1..|low
-controller.quota.window.num|unused|int|11|1..|low
+controller.quota.window.num|works|int|11|1..|low
 quota.window.size.seconds|works|int|1|1..|low
 replication.quota.window.size.seconds|unused|int|1|1..|low
 alter.log.dirs.replication.quota.window.size.seconds|unused|int|1|1..|low
-controller.quota.window.size.seconds|unused|int|1|1..|low
+controller.quota.window.size.seconds|works|int|1|1..|low
 client.quota.callback.class|refused java|class|~||low
 connections.max.reauth.ms|works|long|0||medium
 sasl.server.max.receive.size|works|int|524288||medium

@@ -12,10 +12,10 @@ from tautolog.core.messages.alter_client_quotas import OpData
 from tautolog.core.metadata.acls import normal_address
 from tautolog.core.metadata.image import Entity
 from tautolog.core.metadata.records import ClientQuotaRecord, MetadataRecord, QuotaPart
-from tautolog.core.quotas import CLIENT_ID, CONNECTIONS, CONSUMED, IP, PRODUCED, REQUESTS, USER
+from tautolog.core.quotas import CLIENT_ID, CONNECTIONS, CONSUMED, IP, MUTATIONS, PRODUCED, REQUESTS, USER
 
 MAX_RATE: Final = 2**63 - 1
-KEYS: Final = PRODUCED, CONSUMED, REQUESTS, CONNECTIONS
+KEYS: Final = PRODUCED, CONSUMED, REQUESTS, CONNECTIONS, MUTATIONS
 
 
 def quota_records(entity: Entity, changes: Sequence[OpData]) -> list[MetadataRecord] | Refusal:
@@ -60,10 +60,14 @@ def _problem(entity: Entity, change: OpData) -> str | None:
     if change.remove:
         return None
     keys = [CONNECTIONS] if entity[0].entity_type == IP else [PRODUCED, CONSUMED, REQUESTS]
+    if [part.entity_type for part in entity] == [
+        USER
+    ]:  # a forwarded request does not tell the controller its client id
+        keys.append(MUTATIONS)
     if change.key not in keys:
         return f"Tautolog does not support the quota {change.key} for this entity. It supports {', '.join(keys)}."
     if not 0 < change.value <= MAX_RATE:
         return f"{change.key} must be a positive number, not {change.value:g}."
-    if change.key != REQUESTS and not change.value.is_integer():
+    if change.key not in {REQUESTS, MUTATIONS} and not change.value.is_integer():
         return f"{change.key} must be a whole number, not {change.value:g}."
     return None

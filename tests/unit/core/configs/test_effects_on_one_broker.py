@@ -6,6 +6,7 @@ from support.stepper import WALL_MS
 from support.whole_broker import WholeBroker
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import alter_client_quotas as quotas
+from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from tautolog.core.messages.describe_producers import DescribeProducersRequest, TopicRequest
 from tautolog.core.messages.init_producer_id import InitProducerIdRequest
 from tautolog.core.messages.offset_commit import (
@@ -187,6 +188,17 @@ def test_seconds_of_throttling_after_a_burst(settings):
         world.ask(ProduceRequest(None, -1, 1000, [TopicProduceData("t", partition_data=[data])]), 9).throttle_time_ms
         // 1000
     )
+
+
+@shows(("controller.quota.window.num", 2, 9, 18), ("controller.quota.window.size.seconds", 2, 9, 0))
+def test_seconds_of_throttling_after_a_large_topic(settings):
+    world = WholeBroker(**settings)
+    entry = quotas.AlterClientQuotasRequestEntryData(
+        [quotas.AlterClientQuotasRequestEntityData("user", None)], [quotas.OpData("controller_mutation_rate", 1.0)]
+    )
+    assert world.ask(quotas.AlterClientQuotasRequest([entry]), 1).entries[0].error_code == 0
+    topics = [CreatableTopic("large", 20, 1), CreatableTopic("next", 1, 1)]
+    return world.ask(CreateTopicsRequest(topics), 7).throttle_time_ms // 1000
 
 
 @shows(("segment.bytes", 1 << 20, 1, 2), of="topic")

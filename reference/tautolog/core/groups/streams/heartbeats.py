@@ -95,7 +95,7 @@ class StreamsHeartbeats(ExclusiveSteps[StreamsGroup]):
         if body.shutdown_application:
             group.shutdown_by = group.shutdown_by or body.member_id
         if body.member_epoch >= 0:
-            self._create_topics(group, request.may_use)
+            self._create_topics(group, peer, request.may_use)
             answer.status = list(self._statuses(group, group.members[body.member_id].process, request.version))
             answer.topology_description_required = request.version > 0 and self._asks_description(group, body.member_id)
         return answer
@@ -188,7 +188,7 @@ class StreamsHeartbeats(ExclusiveSteps[StreamsGroup]):
             group.configured = streams_topology.configure(group.topology, self._metadata.image.topics)
         super().check_topics(group, changed=changed)
 
-    def _create_topics(self, group: StreamsGroup, may_create: MayUse | None) -> None:
+    def _create_topics(self, group: StreamsGroup, peer: Peer, may_create: MayUse | None) -> None:
         """Ask the controller for the missing internal topics. If this fails, the next heartbeat tries again."""
         missing = group.configured.missing
 
@@ -203,7 +203,7 @@ class StreamsHeartbeats(ExclusiveSteps[StreamsGroup]):
             group.creation_error = "This client has no permission to create them."
         elif not group.creating:
             group.creating = True
-            self._topic_creation.create_as_given(missing, created)
+            self._topic_creation.create_as_given(missing, created, peer)
 
     # -- step 2: the target assignment
 
