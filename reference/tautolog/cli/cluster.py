@@ -1,6 +1,6 @@
 """`tautolog cluster`: show the brokers, the leaders, the in-sync replicas and the lag of the followers of any Kafka cluster.
 
-On a terminal the tables are updated until Ctrl-C. A pipe gets the rows once.
+On a terminal the tables are updated until Ctrl-C. A pipe gets the rows once. The subcommands have their own files.
 """
 
 from __future__ import annotations
@@ -13,7 +13,11 @@ import attrs
 import click
 
 from tautolog.cli import printing
-from tautolog.cli.remote import cluster_options
+from tautolog.cli.broker_configs import config
+from tautolog.cli.health import health
+from tautolog.cli.members import remove, voters
+from tautolog.cli.moves import balance, drain, moves
+from tautolog.cli.remote import cluster_options, without_subcommand
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import Link, Unanswered, connect
 from tautolog.client.reading.partitions import NOBODY, View, look
@@ -29,12 +33,20 @@ BROKERS: Final = ("broker", "address", "rack", "state", "leads", "replicas", "in
 PARTITIONS: Final = ("topic", "partition", "leader", "replicas", "in sync", "lag")
 
 
-@click.command()
+@click.group(
+    invoke_without_command=True,
+    commands=[health, balance, drain, moves, remove, voters, config],
+    subcommand_metavar="[COMMAND [ARGS]...]",
+)
+@without_subcommand
 @click.option("--partitions", is_flag=True, help="Print the partitions, not the brokers. A terminal shows both.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def cluster(*, cluster: Cluster, partitions: bool, as_json: bool) -> None:
-    """Show the brokers, the controller, the leaders, the in-sync replicas and the lag of the followers."""
+    """Show the brokers, the controller, the leaders, the in-sync replicas and the lag of the followers.
+
+    The commands check and change a running cluster.
+    """
     with connect(cluster, ANSWER_MS) as link:
         view = look(link)
         if as_json:

@@ -7,7 +7,9 @@ name comes from a client. Only the records of `consume` and the content of files
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Sequence
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import IO, TYPE_CHECKING, Any
 
 import click
@@ -22,6 +24,8 @@ if TYPE_CHECKING:
 
 NOTHING = "-"
 """Printed for a missing value."""
+STATUS_SECONDS = 10.0
+"""The time between two lines of progress, if standard error is no terminal."""
 
 
 def line(text: str = "", *, err: bool = False) -> None:
@@ -38,6 +42,26 @@ def lines(text: str, *, err: bool = False) -> None:
 def problem(text: str, file: IO[Any] | None = None) -> None:
     """Print an error or a warning on standard error."""
     click.echo(f"tautolog: {escaped(text)}", file=file, err=file is None)
+
+
+@contextmanager
+def status() -> Iterator[Callable[[str], None]]:
+    """Show progress on standard error. A terminal has one line that changes, and a log gets a line now and then."""
+    if sys.stderr.isatty():
+        from rich.live import Live
+
+        with Live(console=console(stderr=True), auto_refresh=False, transient=True, redirect_stdout=False) as live:
+            yield lambda text: live.update(styled(text), refresh=True)
+        return
+    due = time.monotonic() + STATUS_SECONDS
+
+    def log(text: str) -> None:
+        nonlocal due
+        if time.monotonic() >= due:
+            due = time.monotonic() + STATUS_SECONDS
+            line(text, err=True)
+
+    yield log
 
 
 def show_traceback() -> None:

@@ -35,12 +35,10 @@ def quota() -> None:
 def set_(quotas: tuple[str, ...], *, cluster: Cluster, **options: str | None) -> None:
     """Set quotas.
 
-    Users and client ids have producer_byte_rate, consumer_byte_rate and request_percentage. Addresses have connection_creation_rate.
+    Users and client ids have producer_byte_rate, consumer_byte_rate and request_percentage. Users also have controller_mutation_rate.
+    Addresses have connection_creation_rate.
     """
-    try:
-        changes = [(name, float(value), False) for name, value in pairs(quotas, "quota").items()]
-    except ValueError:
-        raise Usage(f"{' '.join(quotas)}: the value of a quota must be a number") from None
+    changes = [(name, value, False) for name, value in quota_values(quotas, "quota").items()]
     client_quotas.change(cluster, _entity(options), changes)
     printing.line(f"set {printing.count(len(changes), 'quota')}")
 
@@ -65,12 +63,22 @@ def delete(names: tuple[str, ...], *, cluster: Cluster, **options: str | None) -
 def list_(*, cluster: Cluster, as_json: bool) -> None:
     """List quotas: user, client id, address, name, value."""
     columns = "user", "client_id", "ip", "quota", "value"
-    rows = [
-        (*map(owner.get, KINDS), name, int(value) if value.is_integer() else value)
-        for owner, name, value in client_quotas.describe(cluster)
-    ]
+    rows = [(*map(owner.get, KINDS), name, shown(value)) for owner, name, value in client_quotas.describe(cluster)]
     rows.sort(key=str)
     printing.show(columns, rows, as_json=as_json)
+
+
+def quota_values(texts: tuple[str, ...], option: str) -> dict[str, float]:
+    """Read quotas of the form NAME=VALUE."""
+    try:
+        return {name: float(value) for name, value in pairs(texts, option).items()}
+    except ValueError:
+        raise Usage(f"{' '.join(texts)}: the value of a quota must be a number") from None
+
+
+def shown(value: float) -> float:
+    """The value of a quota, without a fraction of zero."""
+    return int(value) if float(value).is_integer() else value
 
 
 def _entity(options: Mapping[str, str | None]) -> dict[str, str]:

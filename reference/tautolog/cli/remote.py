@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
@@ -67,6 +68,22 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
         help="Set a client config, by its name in Kafka, such as security.protocol=SASL_SSL. Repeatable.",
     )
     return named(command_config_option(more(wrapped)))
+
+
+def without_subcommand(command: Callable[..., None]) -> Callable[..., None]:
+    """Run the command only if no subcommand follows. A subcommand has its own options, and would ignore these."""
+
+    @functools.wraps(command)
+    def wrapped(**options: Any) -> None:
+        context = click.get_current_context()
+        if context.invoked_subcommand is None:
+            command(**options)
+            return
+        for option in context.command.params:
+            if context.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE:
+                raise Usage(f"{option.opts[0]} stands before {context.invoked_subcommand}: write options after it")
+
+    return wrapped
 
 
 def option_or_config(cluster: Cluster, option: str, config: str, *, from_file: bool = True) -> Any:

@@ -6,11 +6,13 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
+from tautolog.cli.moves import Options, move_options, reach
 from tautolog.cli.remote import cluster_options, pairs
 from tautolog.client import positions
-from tautolog.client.admin import topics
+from tautolog.client.admin import moves, topics
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
+from tautolog.client.link import CHANGE_MS, connect
 
 
 @click.group()
@@ -102,14 +104,38 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, with_configs: bool, as
 @click.option("--partitions", type=click.IntRange(1), help="New number of partitions. It can only increase.")
 @click.option("--config", "configs", metavar="NAME=VALUE", multiple=True, help="Set a topic config. Repeatable.")
 @click.option("--delete-config", "dropped", metavar="NAME", multiple=True, help="Remove a topic config. Repeatable.")
+@click.option(
+    "--replication-factor", "factor", type=click.IntRange(1), help="New number of replicas of each partition."
+)
+@move_options
 @cluster_options
 def alter(
-    name: str, *, cluster: Cluster, partitions: int | None, configs: tuple[str, ...], dropped: tuple[str, ...]
+    name: str,
+    *,
+    cluster: Cluster,
+    partitions: int | None,
+    configs: tuple[str, ...],
+    dropped: tuple[str, ...],
+    factor: int | None,
+    options: Options,
 ) -> None:
-    """Change the configs or the number of partitions of NAME."""
+    """Change the configs, the number of partitions or the replication factor of NAME.
+
+    --replication-factor copies or deletes replicas, and waits for the end. The four options after it belong to it. After Ctrl-C, run
+    the command again to continue.
+    """
     changes = pairs(configs, "--config")
-    if not changes and not dropped and partitions is None:
-        raise Usage("topic alter changes nothing: give --partitions, --config or --delete-config")
+    others = bool(changes or dropped or partitions)
+    if factor is not None:
+        if others:  # an interrupted command could not be repeated, because --partitions works only once
+            raise Usage("change --replication-factor in a command of its own")
+        with connect(cluster, CHANGE_MS) as link:
+            reach(link, moves.Resize(name, factor), options, f"altered topic {name}: replication factor {factor}")
+        return
+    if not others:
+        raise Usage("topic alter changes nothing: give --partitions, --config, --delete-config or --replication-factor")
+    if options != Options():
+        raise Usage("--dry-run, --throttle, --at-once and --json need --replication-factor")
     with cluster.admin() as admin:
         positions.partitions_of(admin, cluster, name)
         topics.change_configs(admin, cluster, name, changes | dict.fromkeys(dropped))

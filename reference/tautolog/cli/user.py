@@ -39,7 +39,7 @@ def add(name: str, *, cluster: Cluster, mechanism: str | None, iterations: int) 
     """
     if not name or not name.isprintable():
         raise Usage(f"{name!r} is no name for a user: use printable characters")
-    password = _password()
+    password = read_password()
     with connect(cluster, CHANGE_MS) as link:
         existed = users.set_password(link, name, password, [mechanism] if mechanism else scram.BY_NAME, iterations)
     printing.line(f"changed the password of user {name}" if existed else f"added user {name}")
@@ -68,7 +68,7 @@ def delete(name: str, *, cluster: Cluster) -> None:
     printing.line(f"deleted user {name}")
 
 
-def _password() -> bytes:
+def read_password() -> bytes:
     """Read the password. There is no option for it, because all users of a machine can see a command line."""
     if sys.stdin.isatty():
         return str(click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True)).encode()

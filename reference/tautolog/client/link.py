@@ -6,13 +6,15 @@ drop the error messages of others, and one broker that is down fails a whole cal
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any, Final
 
-from tautolog.client.cluster import BROKEN, Cluster
+from tautolog.client.cluster import BROKEN, TIMEOUT_SECONDS, Cluster
 from tautolog.client.errors import Failed
 from tautolog.client.protocol import METADATA, Api
+from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 
@@ -58,6 +60,8 @@ class Link:
         address, connection = cluster.first_connection(answer_ms)
         self._addresses = {FIRST: address}
         self._connections = {FIRST: connection}
+        self._brokers: list[int] = []
+        """The brokers in the last metadata. The one that it calls the controller comes first."""
 
     def close(self) -> None:
         """Close the connections."""
@@ -74,6 +78,9 @@ class Link:
             found: MetadataResponse | None = self.maybe(node_id, METADATA, body)
             if found is not None:
                 self._learn({one.node_id: (one.host, one.port) for one in found.brokers})
+                self._brokers = [one.node_id for one in found.brokers]
+                if found.controller_id in self._brokers:
+                    self._brokers.insert(0, found.controller_id)
                 return found
         raise Unanswered(f"no broker of {self.cluster} answers")
 
@@ -122,6 +129,35 @@ class Link:
             if reused and node_id != FIRST and not isinstance(error, TimeoutError):
                 return self.ask(node_id, api, body)
             raise Unanswered(f"{broker} does not answer: {error}") from None
+
+    def to_controller(self) -> int:
+        """Return a broker that is the controller or forwards requests to it. Raises `Unanswered`."""
+        if not self._brokers:
+            self.metadata([])
+        for node_id in self._brokers:
+            if node_id not in self.silent:
+                return node_id
+        raise Unanswered(f"no broker of {self.cluster} answers")
+
+    def ask_controller(self, api: Api, body: Message) -> Any:
+        """Return the answer of the controller, also across an election. The controller may get the request twice."""
+        deadline = None
+        while True:
+            try:
+                answer = self.ask(self.to_controller(), api, body)
+            except Unsupported:
+                raise
+            except Unanswered as error:
+                failure = error
+            else:
+                if getattr(answer, "error_code", 0) != ErrorCode.NOT_CONTROLLER:
+                    return answer
+                failure = Unanswered(f"{self.cluster} has no active controller")
+            deadline = deadline or time.monotonic() + TIMEOUT_SECONDS
+            if time.monotonic() > deadline:
+                raise failure
+            time.sleep(0.2)
+            self.metadata([])
 
     def _drop(self, node_id: int) -> None:
         if node_id in self._connections:

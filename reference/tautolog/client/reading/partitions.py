@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import groupby
 from typing import Any, Final
 
 import attrs
@@ -141,6 +140,16 @@ def sizes(link: Link, nodes: Iterable[int]) -> dict[int, dict[TopicPartition, in
     return found
 
 
+def in_requests(partitions: Iterable[TopicPartition]) -> list[dict[str, list[int]]]:
+    """Split partitions into requests of at most `AT_ONCE`. Each has the indexes by topic."""
+    requests: list[dict[str, list[int]]] = []
+    for number, (topic, index) in enumerate(partitions):
+        if number % AT_ONCE == 0:
+            requests.append({})
+        requests[-1].setdefault(topic, []).append(index)
+    return requests
+
+
 def _states(metadata: MetadataResponse) -> dict[TopicPartition, Any]:
     return {(topic.name or "", state.partition_index): state for topic in metadata.topics for state in topic.partitions}
 
@@ -149,11 +158,10 @@ def _offsets_of(
     link: Link, node_id: int, partitions: list[TopicPartition], timestamp: int, replica_id: int, isolation: int = 0
 ) -> dict[TopicPartition, int]:
     found: dict[TopicPartition, int] = {}
-    partitions = sorted(partitions)
-    for first in range(0, len(partitions), AT_ONCE):
+    for wanted in in_requests(sorted(partitions)):
         topics = [
-            ListOffsetsTopic(name, [ListOffsetsPartition(index, -1, timestamp) for _, index in of_topic])
-            for name, of_topic in groupby(partitions[first : first + AT_ONCE], lambda partition: partition[0])
+            ListOffsetsTopic(name, [ListOffsetsPartition(index, -1, timestamp) for index in indexes])
+            for name, indexes in wanted.items()
         ]
         answer = link.maybe(node_id, LIST_OFFSETS, ListOffsetsRequest(replica_id, isolation, topics))
         for topic in answer.topics if answer else ():

@@ -1,0 +1,54 @@
+"""`tautolog cluster health`: print the problems of any Kafka cluster, and what to do about each."""
+
+from __future__ import annotations
+
+import click
+
+from tautolog.cli import option_types, printing
+from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED
+from tautolog.cli.remote import cluster_options
+from tautolog.client import health as client_health
+from tautolog.client.cluster import Cluster
+from tautolog.client.health import Problem, Severity
+
+
+@click.command()
+@click.option(
+    "--wait",
+    "seconds",
+    metavar="SECONDS",
+    type=option_types.Amount("seconds", 0),
+    default=0,
+    help="Check again until the cluster is healthy, at most for this time.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@cluster_options
+def health(*, cluster: Cluster, seconds: float, as_json: bool) -> int:
+    """Print each problem of the cluster, and what to do.
+
+    The exit code is 0 only if there is a controller, each broker runs, each voter counts, and each partition has a leader and all
+    replicas in sync. It is 2 if the user may not check all this. Warnings do not change it.
+    """
+    with printing.status() as status:
+        found = client_health.wait(cluster, seconds, lambda earlier: status(f"waiting: {earlier[0].text}"))
+    healthy = client_health.is_healthy(found)
+    if as_json:
+        printing.show_json({"healthy": healthy, "problems": [_document(problem) for problem in found]})
+    else:
+        for problem in found:
+            printing.line(f"{problem.severity}: {problem.text}")
+            printing.line(f"  {problem.advice}")
+        if healthy:
+            printing.line("the cluster is healthy")
+    return DONE if healthy else VIOLATED if found[0].severity is Severity.ERROR else UNKNOWN
+
+
+def _document(problem: Problem) -> dict[str, object]:
+    return {
+        "severity": problem.severity.value,
+        "kind": problem.kind,
+        "text": problem.text,
+        "advice": problem.advice,
+        "nodes": list(problem.nodes),
+        "partitions": [{"topic": topic, "partition": index} for topic, index in problem.partitions],
+    }

@@ -1,0 +1,71 @@
+"""Removes a broker from a cluster for good. It must be empty and stopped, because a running broker registers again."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from tautolog.client.admin import voters
+from tautolog.client.errors import Failed
+from tautolog.client.link import Link
+from tautolog.client.protocol import Api
+from tautolog.client.reading import partitions
+from tautolog.client.reading.quorum import Quorum
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
+from tautolog.core.messages.unregister_broker import UnregisterBrokerRequest
+from tautolog.text import count
+
+UNREGISTER_BROKER: Final = Api(api_keys.UNREGISTER_BROKER, 0, 0)
+
+
+class Removal(NamedTuple):
+    """Whether the node was a registered broker, and whether it was a voter."""
+
+    broker: bool
+    voter: bool
+
+
+def remove(link: Link, node_id: int, *, dry_run: bool) -> Removal:
+    """Unregister a broker and take its vote. All checks come before the first change."""
+    view = partitions.look(link)
+    if held := sum(node_id in partition.replicas for partition in view.partitions):
+        raise Failed(f"broker {node_id} has {count(held, 'replica')}; first run: tautolog cluster drain {node_id}")
+    found = voters.read(link)
+    if view.brokers.get(node_id) is not None:
+        raise Failed(f"broker {node_id} still runs: {_steps(found, node_id)}")
+    is_voter = node_id in found.voters
+    if is_voter:
+        voters.check_removal(found, node_id)
+    registered = node_id in view.brokers
+    if not dry_run:
+        answer = link.ask_controller(UNREGISTER_BROKER, UnregisterBrokerRequest(node_id))
+        if answer.error_code != ErrorCode.BROKER_ID_NOT_REGISTERED:
+            link.cluster.check(f"the removal of broker {node_id}", answer)
+            registered = True  # before Kafka 4.0, no request lists a broker that is down
+    if not registered and not is_voter:
+        raise Failed(f"{link.cluster} has no broker and no voter {node_id}")
+    if is_voter and not dry_run:
+        try:
+            voters.remove(link, node_id)
+        except Failed as error:
+            raise Failed(f"node {node_id} is no broker any more, but still a voter: {error}") from None
+    return Removal(registered, is_voter)
+
+
+def next_steps(link: Link, node_id: int) -> str:
+    """Say how to retire a broker that is empty."""
+    found = None
+    with suppress(Failed):  # without KRaft or the permission, the usual steps are the best advice
+        found = voters.read(link)
+    if node_id not in [broker.node_id for broker in link.metadata([]).brokers]:
+        return f"run: tautolog cluster remove {node_id}"
+    return _steps(found, node_id)
+
+
+def _steps(found: Quorum | None, node_id: int) -> str:
+    steps = f"stop it, and run: tautolog cluster remove {node_id}"
+    if found is not None and found.spare < 1 and node_id in found.voters and found.voters[node_id].follows:
+        first = f"the quorum needs its vote, so first run: tautolog cluster voters remove {node_id}"
+        return f"{first}; then {steps}"
+    return steps

@@ -1,0 +1,112 @@
+"""Reads and changes the configs of brokers and topics, over a `Link`. A refusal raises `Failed`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple, TypeAlias
+
+from tautolog.client.errors import Failed
+from tautolog.client.link import Link
+from tautolog.client.protocol import Api
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
+from tautolog.core.messages import incremental_alter_configs as alter
+from tautolog.core.messages.describe_configs import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResult,
+)
+
+DESCRIBE_CONFIGS: Final = Api(api_keys.DESCRIBE_CONFIGS, 1, 4)
+ALTER_CONFIGS: Final = Api(api_keys.INCREMENTAL_ALTER_CONFIGS, 0, 1)
+MIN_INSYNC: Final = "min.insync.replicas"
+TOPIC, BROKER = 2, 4
+SET, DELETE = 0, 1
+AT_ONCE: Final = 200
+"""The number of topics in one request. A larger request would delay the other clients of the broker."""
+SOURCES: Final = {1: "topic", 2: "broker", 3: "cluster", 4: "file", 5: "default"}
+"""Where a value comes from. The first three were set while the cluster ran."""
+
+Changes: TypeAlias = Mapping[str, str | None]
+"""The new value of each config. None removes a config."""
+
+
+class Config(NamedTuple):
+    """One config. A broker does not show the value of a password, or of a config that it does not know."""
+
+    value: str | None
+    source: str
+    read_only: bool
+    sensitive: bool
+
+
+def of_broker(link: Link, node_id: int | None, names: Sequence[str] | None = None) -> dict[str, Config]:
+    """Return these or all configs of a running broker. Without a `node_id`, return those that are set for the whole cluster."""
+    resource = DescribeConfigsResource(BROKER, _name(node_id), None if names is None else list(names))
+    asked = link.to_controller() if node_id is None else node_id
+    (result,) = link.ask(asked, DESCRIBE_CONFIGS, DescribeConfigsRequest([resource])).results
+    link.cluster.check(_subject(node_id), result)
+    return _configs(result)
+
+
+def of_topics(link: Link, topics: Sequence[str], names: Sequence[str] | None = None) -> dict[str, dict[str, Config]]:
+    """Return these or all configs of each topic that still exists."""
+    keys = None if names is None else list(names)
+    found = {}
+    for first in range(0, len(topics), AT_ONCE):
+        resources = [DescribeConfigsResource(TOPIC, topic, keys) for topic in topics[first : first + AT_ONCE]]
+        for result in link.ask(link.to_controller(), DESCRIBE_CONFIGS, DescribeConfigsRequest(resources)).results:
+            if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                link.cluster.check(f"the configs of topic {result.resource_name}", result)
+                found[result.resource_name] = _configs(result)
+    return found
+
+
+def min_insync_replicas(link: Link, topics: Sequence[str]) -> dict[str, int]:
+    """Return this config of the topics, or nothing if it cannot be read. It only adds detail to a message."""
+    try:
+        found = of_topics(link, topics, [MIN_INSYNC])
+    except Failed:
+        return {}
+    return {topic: int(own[MIN_INSYNC].value or 1) for topic, own in found.items() if MIN_INSYNC in own}
+
+
+def change_broker(link: Link, node_id: int | None, changes: Changes, *, validate_only: bool = False) -> None:
+    """Make all these changes or none, for one running broker or for the whole cluster."""
+    request = alter.IncrementalAlterConfigsRequest([_resource(BROKER, _name(node_id), changes)], validate_only)
+    # Only the broker itself can check its configs, for example whether it can read a certificate.
+    answer = (
+        link.ask_controller(ALTER_CONFIGS, request) if node_id is None else link.ask(node_id, ALTER_CONFIGS, request)
+    )
+    link.cluster.check(_subject(node_id), *answer.responses)
+
+
+def change_topics(link: Link, changes: Mapping[str, Changes]) -> None:
+    """Change the configs of each topic that still exists."""
+    resources = [_resource(TOPIC, topic, own) for topic, own in changes.items()]
+    for first in range(0, len(resources), AT_ONCE):
+        request = alter.IncrementalAlterConfigsRequest(resources[first : first + AT_ONCE])
+        for result in link.ask_controller(ALTER_CONFIGS, request).responses:
+            if result.error_code not in {ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}:
+                subject = f"the configs of topic {result.resource_name}"
+                raise Failed(link.cluster.refusal(subject, result.error_code, result.error_message))
+
+
+def _name(node_id: int | None) -> str:
+    return "" if node_id is None else str(node_id)
+
+
+def _subject(node_id: int | None) -> str:
+    return "the configs of the cluster" if node_id is None else f"the configs of broker {node_id}"
+
+
+def _configs(result: DescribeConfigsResult) -> dict[str, Config]:
+    return {
+        one.name: Config(one.value, SOURCES.get(one.config_source, "unknown"), one.read_only, one.is_sensitive)
+        for one in result.configs
+    }
+
+
+def _resource(kind: int, name: str, changes: Changes) -> alter.AlterConfigsResource:
+    configs = [alter.AlterableConfig(key, DELETE if value is None else SET, value) for key, value in changes.items()]
+    return alter.AlterConfigsResource(kind, name, configs)

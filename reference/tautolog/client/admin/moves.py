@@ -1,0 +1,399 @@
+"""Moves replicas until the cluster has reached a goal: it is balanced, brokers are empty, or a topic has a replication factor.
+
+Nothing is stored outside the cluster. The controller finishes a move that has begun, and removes an old replica only when the new ones
+are in sync. So a run can end at any moment. The next run plans from the targets of the moves that it finds, and continues.
+
+A throttle stays as long as any partition moves, because the copying would otherwise take the whole network. If it stays, `cluster.warn`
+is told. After `kill -9`, `health.problems` reports it.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final, NamedTuple, Protocol
+
+import attrs
+
+from tautolog.client.admin import configs, cordons, placement, reassignments, throttles
+from tautolog.client.admin.placement import Move
+from tautolog.client.cluster import TIMEOUT_SECONDS
+from tautolog.client.errors import Failed
+from tautolog.client.link import Link
+from tautolog.client.reading import partitions
+from tautolog.client.reading.partitions import NOBODY
+from tautolog.core.topic_partition import TopicPartition
+from tautolog.text import count
+
+AT_ONCE: Final = 50
+"""The default number of partitions that are copied at the same time."""
+ROUNDS: Final = 5
+"""Topics can be created during a run, so it plans again at its end, up to this many times."""
+PAUSES_SECONDS: Final = 0.05, 2.0
+"""The shortest and the longest pause between two looks at the moves."""
+FINISH: Final = "tautolog cluster moves --wait"
+
+
+@attrs.frozen
+class Snapshot:
+    """The input of a plan. In `assignment`, a partition that is moving has its target."""
+
+    assignment: dict[TopicPartition, tuple[int, ...]]
+    ongoing: dict[TopicPartition, Move]
+    leaders: dict[TopicPartition, int]
+    in_sync: dict[TopicPartition, list[int]]
+    racks: dict[int, str | None]
+    """The rack of each running broker."""
+    down: frozenset[int]
+    cordoned: dict[int, bool]
+    """Only the brokers that can be cordoned are in it."""
+
+    @property
+    def takers(self) -> list[int]:
+        """The brokers that can get new replicas."""
+        return [node_id for node_id in self.racks if not self.cordoned.get(node_id)]
+
+
+class Goal(Protocol):
+    """What a run must reach."""
+
+    @property
+    def leaving(self) -> frozenset[int]:
+        """The brokers that the run cordons first, so that new topics avoid them."""
+
+    def plan(self, now: Snapshot) -> list[Move]:
+        """Return the moves that are needed beyond the ongoing ones. Raises `Failed` if the goal cannot be reached."""
+
+    def includes(self, move: Move) -> bool:
+        """Whether the run waits for this ongoing move, and elects the preferred leader of this partition."""
+
+
+class Balance:
+    """All brokers have equally many replicas and leaders. Cordoned brokers are left out."""
+
+    leaving: frozenset[int] = frozenset()
+
+    def plan(self, now: Snapshot) -> list[Move]:
+        """See `Goal`."""
+        if now.down:
+            raise Failed(f"broker {min(now.down)} is down: start it, or drain and remove it, before you balance")
+        without = [node_id for node_id, rack in now.racks.items() if rack is None]
+        if 0 < len(without) < len(now.racks):  # as a rack of its own, it would get a replica of each partition
+            raise Failed(f"broker {without[0]} has no rack, but others have one: set its broker.rack")
+        return placement.balance(now.assignment, now.racks, now.takers)
+
+    def includes(self, move: Move) -> bool:  # noqa: ARG002  # each partition counts
+        """See `Goal`."""
+        return True
+
+
+@attrs.frozen
+class Drain:
+    """These brokers have no replicas. They may be down."""
+
+    leaving: frozenset[int]
+
+    def plan(self, now: Snapshot) -> list[Move]:
+        """See `Goal`."""
+        for node_id in sorted(self.leaving - now.racks.keys() - now.down):
+            raise Failed(f"the cluster has no broker {node_id}")
+        try:
+            return placement.drain(now.assignment, now.racks, now.takers, self.leaving)
+        except ValueError as error:
+            takers = _takers([node_id for node_id in now.takers if node_id not in self.leaving])
+            advice = "add a broker first, or lower the factor with tautolog topic alter --replication-factor"
+            raise Failed(f"{error}: {takers}; {advice}") from None
+
+    def includes(self, move: Move) -> bool:
+        """See `Goal`."""
+        return not self.leaving.isdisjoint(move.before)
+
+
+@attrs.frozen
+class Resize:
+    """Each partition of a topic has `factor` replicas."""
+
+    topic: str
+    factor: int
+    leaving: frozenset[int] = attrs.field(default=frozenset(), init=False)
+
+    def plan(self, now: Snapshot) -> list[Move]:
+        """See `Goal`."""
+        if (self.topic, 0) not in now.assignment:
+            raise Failed(f"topic {self.topic} does not exist, or this user may not describe it")
+        try:
+            return placement.resize(now.assignment, now.racks, now.takers, self.topic, self.factor, now.in_sync)
+        except ValueError:
+            raise Failed(f"topic {self.topic} cannot have {self.factor} replicas: {_takers(now.takers)}") from None
+
+    def includes(self, move: Move) -> bool:
+        """See `Goal`."""
+        return move.topic == self.topic
+
+
+class Progress(NamedTuple):
+    """The partitions of a run, the bytes that its current moves still lack, and the brokers that they wait for."""
+
+    done: int
+    total: int
+    bytes_left: int
+    down: list[int]
+
+
+Report = Callable[[Progress], None]
+
+
+class Outcome(NamedTuple):
+    """The moves of a run, the number of leaders that it has elected, and whether it has removed a throttle."""
+
+    moves: list[Move]
+    elected: int = 0
+    throttle_removed: bool = False
+
+
+def snapshot(link: Link) -> Snapshot:
+    """Read the cluster."""
+    ongoing = reassignments.ongoing(link)  # first, because the metadata shows a move as a partition with more replicas
+    view = partitions.look(link)
+    by_name = {one.topic_partition: one for one in view.partitions}
+    racks = {node_id: broker.rack for node_id, broker in sorted(view.brokers.items()) if broker is not None}
+    return Snapshot(
+        {at: ongoing[at].after if at in ongoing else tuple(one.replicas) for at, one in by_name.items()},
+        {at: move for at, move in ongoing.items() if at in by_name},
+        {at: one.leader for at, one in by_name.items()},
+        {at: one.in_sync for at, one in by_name.items()},
+        racks,
+        frozenset(view.brokers).union(*(one.replicas for one in view.partitions)) - racks.keys(),
+        cordons.states(link, racks),
+    )
+
+
+def remaining(now: Snapshot, goal: Goal) -> list[Move]:
+    """Return all moves that the goal needs, also those that have begun. The plan can give these another target."""
+    moves = {at: move for at, move in now.ongoing.items() if goal.includes(move)}
+    for move in goal.plan(now):
+        begun = now.ongoing.get(move.topic_partition)
+        moves[move.topic_partition] = move if begun is None else move._replace(before=begun.before)
+    return sorted(moves.values())
+
+
+def preview(link: Link, goal: Goal) -> tuple[Outcome, int]:
+    """Return what `run` would do, and how many bytes it would copy. This changes nothing."""
+    now = snapshot(link)
+    moves = remaining(now, goal)
+    _warn(link, now, goal, moves)
+    planned = now.assignment | {move.topic_partition: move.after for move in moves}
+    elected = _not_preferred(attrs.evolve(now, assignment=planned), goal, moves)
+    return Outcome(moves, len(elected)), _bytes_left(link, moves, now.racks)
+
+
+def run(link: Link, goal: Goal, report: Report, *, throttle: int | None = None, at_once: int = AT_ONCE) -> Outcome:
+    """Reach the goal. `throttle` is in bytes a second for each broker. Without one, a throttle of an earlier run applies."""
+    now = snapshot(link)
+    moves = remaining(now, goal)
+    _warn(link, now, goal, moves)
+    earlier = throttles.rates(link, now.racks)
+    if throttle is None and earlier and moves:
+        throttle = min(filter(None, earlier.values()), default=None)
+        link.cluster.warn("the throttle of an earlier command applies; --throttle sets another rate")
+    mover = _Mover(link, report, throttle, throttled=bool(throttle or earlier))
+    for node_id in sorted(goal.leaving & now.cordoned.keys()):
+        cordons.cordon(link, node_id)
+    with _cleaning_up(link, mover):
+        for _ in range(ROUNDS):
+            possible = [move for move in moves if now.leaders[move.topic_partition] != NOBODY]
+            if not possible:
+                break
+            mover.move(possible, now, at_once)
+            now = snapshot(link)
+            moves = remaining(now, goal)
+        if moves:
+            why = "has no leader" if now.leaders[moves[0].topic_partition] == NOBODY else "was changed meanwhile"
+            left = f"{count(len(moves), 'partition')} could not be moved"
+            raise Failed(f"{left}: {moves[0].topic}:{moves[0].index} {why}; see tautolog cluster health")
+        wanted = _not_preferred(now, goal, mover.done)
+        refused = reassignments.elect_preferred(link, wanted)
+        if refused:
+            link.cluster.warn(f"the preferred leader of {count(len(refused), 'partition')} is not in sync yet")
+    return Outcome(mover.done, len(wanted) - len(refused), _remove_throttle(link))
+
+
+def finish(link: Link, report: Report) -> Outcome:
+    """Wait until no partition is moving, whoever has started it. Then remove the throttle."""
+    mover = _Mover(link, report, None, throttled=False)
+    while moves := list(reassignments.ongoing(link).values()):
+        mover.total += len(moves)
+        mover.wait(moves)
+    return Outcome(mover.done, 0, _remove_throttle(link))
+
+
+def cancel(link: Link) -> Outcome:
+    """Give each moving partition its old replicas. Then remove the throttle."""
+    moves = reassignments.ongoing(link)
+    reassignments.cancel(link, moves)
+    return Outcome(list(moves.values()), 0, _remove_throttle(link))
+
+
+class _Mover:
+    """Starts moves in batches, and waits for them."""
+
+    def __init__(self, link: Link, report: Report, rate: int | None, *, throttled: bool) -> None:
+        self._link = link
+        self._report = report
+        self._rate = rate
+        self.throttled = throttled
+        self.done: list[Move] = []
+        self.total = 0
+
+    def move(self, moves: Sequence[Move], now: Snapshot, at_once: int) -> None:
+        """Finish the moves that have begun, then copy, and last make the changes that copy nothing."""
+        self.total += len(moves)
+        begun = [move for move in moves if move.topic_partition in now.ongoing]
+        new = [move for move in moves if move.topic_partition not in now.ongoing]
+        copying = [move for move in new if move.added]
+        batches = [copying[first : first + at_once] for first in range(0, len(copying), at_once)]
+        for batch in filter(None, [begun, *batches, [move for move in new if not move.added]]):
+            self._start(batch)
+            self.wait(batch)
+            self._confirm(batch)
+
+    def _start(self, batch: Sequence[Move]) -> None:
+        link = self._link
+        ongoing = reassignments.ongoing(link)
+        if self.throttled:
+            moving = ongoing | {move.topic_partition: move for move in batch}
+            throttles.apply(link, moving.values(), self._rate, _running(link))
+        replicas = self._replicas(batch)
+        new = []
+        for move in batch:
+            at = move.topic_partition
+            if at not in ongoing and at in replicas and set(replicas[at]) not in [set(move.before), set(move.after)]:
+                continue  # another client has moved it since the plan, or it has just arrived; `_confirm` finds out
+            if at not in ongoing or ongoing[at].after != move.after:
+                new.append(move)
+        # Kafka takes the replicas that a move is adding for old ones, if the move gets another target.
+        reassignments.cancel(link, [move.topic_partition for move in new if move.topic_partition in ongoing])
+        reassignments.start(link, new)
+
+    def wait(self, batch: Sequence[Move]) -> None:
+        """Wait until these moves have ended."""
+        pause, longest = PAUSES_SECONDS
+        while True:
+            ongoing = reassignments.ongoing(self._link)
+            left = [move for move in batch if move.topic_partition in ongoing]
+            if not left:
+                break
+            running = _running(self._link)
+            down = sorted({node_id for move in left for node_id in move.after} - set(running))
+            done = len(self.done) + len(batch) - len(left)
+            self._report(Progress(done, self.total, _bytes_left(self._link, left, running), down))
+            time.sleep(pause)
+            pause = min(2 * pause, longest)
+        self.done += batch
+        self._report(Progress(len(self.done), self.total, 0, []))
+
+    def _confirm(self, batch: Sequence[Move]) -> None:
+        """Wait until the metadata shows the targets, because the next plan reads it. A cancelled move must not start again."""
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while True:
+            replicas = self._replicas(batch)
+            other = [move for move in batch if replicas.get(move.topic_partition, move.after) != move.after]
+            if not other:
+                return
+            if time.monotonic() > deadline:
+                raise Failed(f"another client has cancelled or changed the move of {other[0].topic}:{other[0].index}")
+            time.sleep(0.1)
+
+    def _replicas(self, moves: Sequence[Move]) -> dict[TopicPartition, tuple[int, ...]]:
+        topics = self._link.metadata(sorted({move.topic for move in moves})).topics
+        return {
+            (topic.name or "", one.partition_index): tuple(one.replica_nodes)
+            for topic in topics
+            for one in topic.partitions
+        }
+
+
+@contextmanager
+def _cleaning_up(link: Link, mover: _Mover) -> Iterator[None]:
+    """After an error or Ctrl-C, remove the throttle if nothing moves, and say what stays."""
+    try:
+        yield
+    except (Failed, KeyboardInterrupt):
+        link.close()  # a connection may be in the middle of an answer
+        warn = link.cluster.warn
+        try:
+            if moving := len(reassignments.ongoing(link)):
+                throttle = ", with the throttle" if mover.throttled else ""
+                warn(f"the cluster continues to move {count(moving, 'partition')}{throttle}")
+                warn("run this command again to finish, or give up with: tautolog cluster moves --cancel")
+            else:
+                _remove_throttle(link)
+        except Failed:
+            warn(f"moves and their throttle may remain: run this command again, or {FINISH}")
+        raise
+
+
+def _remove_throttle(link: Link) -> bool:
+    """Remove the throttle if there is one and no partition is moving. A broker that is down keeps its rate."""
+    throttled = throttles.rates(link, _running(link))
+    if not throttled:
+        return False
+    if moving := len(reassignments.ongoing(link)):
+        link.cluster.warn(f"the throttle stays for {count(moving, 'other move')}; to remove it, run: {FINISH}")
+        return False
+    throttles.remove(link, throttled)
+    return True
+
+
+def _takers(nodes: Sequence[int]) -> str:
+    return f"only {count(len(nodes), 'broker')} can take them"
+
+
+def _running(link: Link) -> list[int]:
+    return [broker.node_id for broker in link.metadata([]).brokers]
+
+
+def _not_preferred(now: Snapshot, goal: Goal, moves: Collection[Move]) -> list[TopicPartition]:
+    """The partitions of the goal whose first replica runs but does not lead."""
+    moved = {move.topic_partition for move in moves}
+    return [
+        at
+        for at, replicas in now.assignment.items()
+        if now.leaders[at] != replicas[0]
+        and replicas[0] in now.racks
+        and (at in moved or goal.includes(Move(*at, replicas, replicas)))
+    ]
+
+
+def _bytes_left(link: Link, moves: Collection[Move], running: Collection[int]) -> int:
+    """How much smaller the new replicas are than the largest old one."""
+    involved = {node_id for move in moves if move.added for node_id in (*move.before, *move.added)}
+    sizes = partitions.sizes(link, sorted(involved.intersection(running)))
+
+    def size(move: Move, node_id: int) -> int:
+        return sizes.get(node_id, {}).get(move.topic_partition, 0)
+
+    return sum(
+        max(0, max(size(move, old) for old in move.before) - size(move, new)) for move in moves for new in move.added
+    )
+
+
+def _warn(link: Link, now: Snapshot, goal: Goal, moves: Collection[Move]) -> None:
+    """Name the brokers that the plan leaves out, and say if partitions will survive less than before."""
+    for node_id in sorted(now.racks.keys() - {*now.takers, *goal.leaving}):
+        link.cluster.warn(
+            f"broker {node_id} is cordoned and gets no replicas; to end this, run: {cordons.undo(node_id)}"
+        )
+
+    def racks(replicas: Sequence[int]) -> int:
+        return len({now.racks[node_id] for node_id in replicas if node_id in now.racks})
+
+    if fewer := sum(racks(move.after) < min(racks(move.before), len(move.after)) for move in moves):
+        link.cluster.warn(f"the replicas of {count(fewer, 'partition')} will be in fewer racks than now")
+    factors = {move.topic: len(move.after) for move in moves if len(move.after) < len(move.before)}
+    for topic, least in configs.min_insync_replicas(link, list(factors)).items():
+        if factors[topic] < least:
+            link.cluster.warn(
+                f"topic {topic} will have fewer replicas than its min.insync.replicas={least}: lower that too"
+            )

@@ -1,0 +1,98 @@
+"""The requests that start, cancel and list moves of partitions (KIP-455), and that elect preferred leaders (KIP-460)."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Final
+
+from tautolog.client.admin.placement import Move
+from tautolog.client.errors import Failed
+from tautolog.client.link import CHANGE_MS, Link
+from tautolog.client.protocol import Api
+from tautolog.client.reading.partitions import in_requests
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import alter_partition_reassignments as alter
+from tautolog.core.messages import api_keys
+from tautolog.core.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
+from tautolog.core.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
+from tautolog.core.topic_partition import TopicPartition
+
+LIST_REASSIGNMENTS: Final = Api(api_keys.LIST_PARTITION_REASSIGNMENTS, 0, 0)
+ALTER_REASSIGNMENTS: Final = Api(api_keys.ALTER_PARTITION_REASSIGNMENTS, 0, 1)
+ELECT_LEADERS: Final = Api(api_keys.ELECT_LEADERS, 1, 2)
+PREFERRED: Final = 0
+_NOTHING_TO_DO: Final = frozenset(
+    {
+        ErrorCode.NONE,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,  # the topic was deleted meanwhile
+        ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
+        ErrorCode.ELECTION_NOT_NEEDED,
+    }
+)
+
+
+def ongoing(link: Link) -> dict[TopicPartition, Move]:
+    """Return the moves that have begun and not ended."""
+    answer = link.ask_controller(LIST_REASSIGNMENTS, ListPartitionReassignmentsRequest(CHANGE_MS))
+    link.cluster.check("the list of moves", answer)
+    moves = (
+        Move(
+            topic.name,
+            one.partition_index,
+            tuple(node_id for node_id in one.replicas if node_id not in one.adding_replicas),
+            tuple(node_id for node_id in one.replicas if node_id not in one.removing_replicas),
+        )
+        for topic in answer.topics
+        for one in topic.partitions
+    )
+    return {move.topic_partition: move for move in sorted(moves)}
+
+
+def start(link: Link, moves: Collection[Move]) -> None:
+    """Start these moves. If one is refused, the others still begin."""
+    resizes = any(len(move.before) != len(move.after) for move in moves)
+    _alter(link, {move.topic_partition: move.after for move in moves}, resizes=resizes)
+
+
+def cancel(link: Link, partitions: Iterable[TopicPartition]) -> None:
+    """Give these partitions the replicas that they had before their moves."""
+    _alter(link, dict.fromkeys(partitions), resizes=True)
+
+
+def _alter(link: Link, targets: Mapping[TopicPartition, Sequence[int] | None], *, resizes: bool) -> None:
+    for chunk in in_requests(targets):
+        topics = [
+            alter.ReassignableTopic(
+                name, [alter.ReassignablePartition(index, _list(targets[name, index])) for index in indexes]
+            )
+            for name, indexes in chunk.items()
+        ]
+        request = alter.AlterPartitionReassignmentsRequest(CHANGE_MS, resizes, topics)
+        answer = link.ask_controller(ALTER_REASSIGNMENTS, request)
+        link.cluster.check("the moves", answer)
+        for topic in answer.responses:
+            for one in topic.partitions:
+                if one.error_code not in _NOTHING_TO_DO:
+                    subject = f"the move of {topic.name}:{one.partition_index}"
+                    raise Failed(link.cluster.refusal(subject, one.error_code, one.error_message))
+
+
+def _list(replicas: Sequence[int] | None) -> list[int] | None:
+    return None if replicas is None else list(replicas)
+
+
+def elect_preferred(link: Link, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
+    """Let the first replica of each partition lead. Return the partitions where it cannot, because it is not in sync."""
+    left = []
+    for chunk in in_requests(partitions):
+        request = ElectLeadersRequest(PREFERRED, [TopicPartitions(*item) for item in chunk.items()], CHANGE_MS)
+        answer = link.ask_controller(ELECT_LEADERS, request)
+        if answer.error_code:
+            raise Failed(link.cluster.refusal("the election of leaders", answer.error_code, None))
+        for topic in answer.replica_election_results:
+            for one in topic.partition_result:
+                if one.error_code == ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE:
+                    left.append((topic.topic, one.partition_id))
+                elif one.error_code not in _NOTHING_TO_DO:
+                    link.cluster.check(f"the election for {topic.topic}:{one.partition_id}", one)
+    return left

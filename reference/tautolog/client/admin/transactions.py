@@ -1,0 +1,228 @@
+"""Lists, describes and aborts transactions (KIP-664). A refusal of the cluster raises `Failed`.
+
+A coordinator knows each transaction by its transactional id. A *hanging* transaction is open in a partition although no coordinator
+knows this, so no timeout ends it. Only such a transaction may be aborted in a single partition: any other could still commit its
+records in the other partitions.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple
+
+from tautolog.client.cluster import TIMEOUT_SECONDS, is_temporary
+from tautolog.client.errors import Failed
+from tautolog.client.link import Link
+from tautolog.client.protocol import Api
+from tautolog.client.reading import partitions
+from tautolog.client.reading.partitions import AT_ONCE, NOBODY
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
+from tautolog.core.messages import write_txn_markers as markers
+from tautolog.core.messages.describe_producers import DescribeProducersRequest, TopicRequest
+from tautolog.core.messages.describe_transactions import DescribeTransactionsRequest
+from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.core.messages.init_producer_id import InitProducerIdRequest
+from tautolog.core.messages.list_transactions import ListTransactionsRequest
+from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
+from tautolog.core.topic_partition import TopicPartition
+
+LIST_TRANSACTIONS: Final = Api(api_keys.LIST_TRANSACTIONS, 0, 0)
+DESCRIBE_TRANSACTIONS: Final = Api(api_keys.DESCRIBE_TRANSACTIONS, 0, 0)
+DESCRIBE_PRODUCERS: Final = Api(api_keys.DESCRIBE_PRODUCERS, 0, 0)
+FIND_COORDINATOR: Final = Api(api_keys.FIND_COORDINATOR, 1, 3)
+INIT_PRODUCER_ID: Final = Api(api_keys.INIT_PRODUCER_ID, 0, 4)
+WRITE_MARKERS: Final = Api(api_keys.WRITE_TXN_MARKERS, 1, 1)
+OF_TRANSACTIONS: Final = 1
+"""The type of a key in FindCoordinator."""
+ONGOING: Final = "Ongoing"
+OPEN: Final = ONGOING, "PrepareCommit", "PrepareAbort", "PrepareEpochFence"
+"""The states in which a transaction holds up `read_committed` consumers."""
+
+
+class Transaction(NamedTuple):
+    """The current or last transaction of a transactional id. `started_ms` is None unless it is open."""
+
+    transactional_id: str
+    state: str
+    producer_id: int
+    producer_epoch: int
+    coordinator: int
+    timeout_ms: int
+    started_ms: int | None
+    partitions: list[TopicPartition]
+
+
+class OpenInPartition(NamedTuple):
+    """A transaction as one partition knows it. `read_committed` consumers stop at `offset`."""
+
+    topic: str
+    partition: int
+    offset: int
+    producer_id: int
+    producer_epoch: int
+    coordinator_epoch: int
+    last_timestamp_ms: int
+
+
+def listed(link: Link, *, only_open: bool) -> list[Transaction]:
+    """Return the transactions of all coordinators, ordered by id. Fails if one is missing, because the list would be incomplete."""
+    metadata = link.metadata([TRANSACTIONS_TOPIC])
+    if NOBODY in partitions.leaders(metadata).values():
+        raise Failed(f"a partition of {TRANSACTIONS_TOPIC} has no leader, so some transactions have no coordinator")
+    request = ListTransactionsRequest(list(OPEN) if only_open else [])
+    found = []
+    for node_id in (broker.node_id for broker in metadata.brokers):
+        answer = _patiently(link, "the list of transactions", lambda: link.ask(node_id, LIST_TRANSACTIONS, request))  # noqa: B023  # it is called at once
+        names = [one.transactional_id for one in answer.transaction_states]
+        for first in range(0, len(names), AT_ONCE):
+            asked = DescribeTransactionsRequest(names[first : first + AT_ONCE])
+            for one in link.ask(node_id, DESCRIBE_TRANSACTIONS, asked).transaction_states:
+                if is_temporary(one.error_code):  # it has just got another coordinator
+                    found.append(describe(link, one.transactional_id))
+                elif one.error_code != ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
+                    _check(link, f"transactional id {one.transactional_id}", one.error_code)
+                    found.append(_transaction(one, node_id))
+    return sorted({one.transactional_id: one for one in found if one.state in OPEN or not only_open}.values())
+
+
+def describe(link: Link, name: str) -> Transaction:
+    """Return the transaction of a transactional id."""
+    # FindCoordinator would create the internal topic, and a question should change nothing.
+    if link.metadata([TRANSACTIONS_TOPIC]).topics[0].error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+        _check(link, f"transactional id {name}", ErrorCode.TRANSACTIONAL_ID_NOT_FOUND)
+    node_id = NOBODY
+
+    def ask() -> Any:
+        nonlocal node_id
+        link.metadata([])
+        found = link.ask(link.to_controller(), FIND_COORDINATOR, FindCoordinatorRequest(name, OF_TRANSACTIONS))
+        if found.error_code:
+            return found
+        node_id = found.node_id
+        return link.ask(node_id, DESCRIBE_TRANSACTIONS, DescribeTransactionsRequest([name])).transaction_states[0]
+
+    return _transaction(_patiently(link, f"transactional id {name}", ask), node_id)
+
+
+def abort(link: Link, name: str) -> Transaction:
+    """Abort the open transaction of this id, fence its producer, and wait for the end. Return the transaction as it was."""
+    found = describe(link, name)
+    if found.state != ONGOING:
+        what = "is already ending" if found.state in OPEN else "has no open transaction"
+        raise Failed(f"transactional id {name} {what}: its state is {found.state}")
+    request = InitProducerIdRequest(name, found.timeout_ms)  # as a new producer with this id does
+    _patiently(
+        link, f"transactional id {name}", lambda: link.ask(describe(link, name).coordinator, INIT_PRODUCER_ID, request)
+    )
+    return found
+
+
+def hanging(link: Link, topics: Sequence[str] | None, older_than_ms: float) -> list[OpenInPartition]:
+    """Return the hanging transactions of these topics or of all, whose last record has at least this age."""
+    metadata = link.metadata(None if topics is None else list(topics))
+    for topic in metadata.topics:
+        _check(link, f"topic {topic.name}", topic.error_code)
+    latest_ms = time.time() * 1000 - older_than_ms
+    found = _open_in(link, partitions.leaders(metadata))
+    return _unknown(link, [one for one in found if not older_than_ms or one.last_timestamp_ms <= latest_ms])
+
+
+def abort_hanging(link: Link, topic: str, partition: int, offset: int) -> OpenInPartition:
+    """Abort the hanging transaction that begins at this offset."""
+    leader = partitions.leaders(link.metadata([topic])).get((topic, partition))
+    place = f"{topic}:{partition}"
+    if leader is None:
+        raise Failed(f"partition {place} does not exist on {link.cluster}, or this user may not describe it")
+    found = next((one for one in _open_in(link, {(topic, partition): leader}) if one.offset == offset), None)
+    if found is None:
+        raise Failed(
+            f"no open transaction begins at offset {offset} of {place}; see tautolog transaction list --hanging"
+        )
+    if not _unknown(link, [found]):
+        advice = "find its id with tautolog transaction list, and abort it by this id"
+        raise Failed(f"the transaction at offset {offset} of {place} does not hang: {advice}")
+    marker = markers.WritableTxnMarker(
+        found.producer_id,
+        found.producer_epoch,
+        transaction_result=False,
+        topics=[markers.WritableTxnMarkerTopic(topic, [partition])],
+        coordinator_epoch=max(0, found.coordinator_epoch),  # it is -1 before the first marker of this producer
+    )
+    answer = link.ask(leader, WRITE_MARKERS, markers.WriteTxnMarkersRequest([marker]))
+    _check(link, f"the abort in {place}", answer.markers[0].topics[0].partitions[0].error_code)
+    return found
+
+
+def _unknown(link: Link, found: Sequence[OpenInPartition]) -> list[OpenInPartition]:
+    """Keep those that no coordinator knows, and that are still open afterwards. The others may have ended between the two questions."""
+    if not found:
+        return []
+    known = {(one.producer_id, *at) for one in listed(link, only_open=True) for at in one.partitions}
+    unknown = [one for one in found if (one.producer_id, one.topic, one.partition) not in known]
+    leaders = partitions.leaders(link.metadata(sorted({one.topic for one in unknown})))
+    wanted = {(one.topic, one.partition) for one in unknown}
+    still = {one[:4] for one in _open_in(link, {at: leader for at, leader in leaders.items() if at in wanted})}
+    return [one for one in unknown if one[:4] in still]
+
+
+def _open_in(link: Link, leaders: dict[TopicPartition, int]) -> list[OpenInPartition]:
+    led: dict[int, list[TopicPartition]] = {}
+    for (topic, index), leader in leaders.items():
+        if leader == NOBODY:
+            raise Failed(f"partition {topic}:{index} has no leader, so its transactions cannot be read")
+        led.setdefault(leader, []).append((topic, index))
+    found = []
+    for leader, own in led.items():
+        for chunk in partitions.in_requests(own):
+            request = DescribeProducersRequest([TopicRequest(*item) for item in chunk.items()])
+            for answer in link.ask(leader, DESCRIBE_PRODUCERS, request).topics:
+                for part in answer.partitions:
+                    link.cluster.check(f"partition {answer.name}:{part.partition_index}", part)
+                    found += [
+                        OpenInPartition(
+                            answer.name,
+                            part.partition_index,
+                            one.current_txn_start_offset,
+                            one.producer_id,
+                            one.producer_epoch,
+                            one.coordinator_epoch,
+                            one.last_timestamp,
+                        )
+                        for one in part.active_producers
+                        if one.current_txn_start_offset >= 0
+                    ]
+    return sorted(found)
+
+
+def _transaction(one: Any, coordinator: int) -> Transaction:
+    return Transaction(
+        one.transactional_id,
+        one.transaction_state,
+        one.producer_id,
+        one.producer_epoch,
+        coordinator,
+        one.transaction_timeout_ms,
+        one.transaction_start_time_ms if one.transaction_state in OPEN else None,
+        sorted((topic.topic, index) for topic in one.topics for index in topic.partitions),
+    )
+
+
+def _patiently(link: Link, subject: str, ask: Callable[[], Any]) -> Any:
+    """Ask again while a coordinator loads, moves, or ends a transaction."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while True:
+        answer = ask()
+        again = is_temporary(answer.error_code) or answer.error_code == ErrorCode.CONCURRENT_TRANSACTIONS
+        if not again or time.monotonic() > deadline:
+            _check(link, subject, answer.error_code)
+            return answer
+        time.sleep(0.1)
+
+
+def _check(link: Link, subject: str, code: int) -> None:
+    if code == ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
+        raise Failed(f"{subject} does not exist on {link.cluster}")
+    if code:
+        raise Failed(link.cluster.refusal(subject, code, None))

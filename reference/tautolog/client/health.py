@@ -1,0 +1,219 @@
+"""Finds what is wrong with a cluster, and says what to do. `problems` is the one place that decides this.
+
+A cluster is healthy if it has a controller, each broker runs, each voter counts, and each partition has a leader and all its replicas
+in sync. A replica that a move is adding does not have to be in sync.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from enum import StrEnum
+from typing import Final
+
+import attrs
+
+from tautolog.client.admin import configs, reassignments, throttles
+from tautolog.client.admin.placement import Move
+from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
+from tautolog.client.link import Link, Unanswered, Unsupported, connect
+from tautolog.client.reading import partitions, quorum
+from tautolog.client.reading.partitions import NOBODY, Partition, View
+from tautolog.client.reading.quorum import Quorum, State
+from tautolog.core.topic_partition import TopicPartition
+from tautolog.text import count
+
+NAMED: Final = 3
+"""The text of a problem names so many partitions."""
+PAUSE_SECONDS: Final = 0.5
+
+
+class Severity(StrEnum):
+    """A cluster with only warnings is healthy."""
+
+    ERROR = "error"
+    UNKNOWN = "unknown"
+    """Something could not be checked."""
+    WARNING = "warning"
+
+
+@attrs.frozen
+class Problem:
+    """One problem. `kind` is a stable name for programs. `text` and `advice` are for people."""
+
+    severity: Severity
+    kind: str
+    text: str
+    advice: str
+    nodes: tuple[int, ...] = ()
+    partitions: tuple[TopicPartition, ...] = ()
+
+
+_NO_CONTROLLER: Final = Problem(
+    Severity.ERROR,
+    "no-controller",
+    "there is no active controller, so no leader can be elected and no topic can change",
+    "start the voters that are down, and check the network between them: more than half of them must run with their own disks",
+)
+
+
+def is_healthy(found: Iterable[Problem]) -> bool:
+    """Whether these are only warnings."""
+    return all(problem.severity is Severity.WARNING for problem in found)
+
+
+def problems(link: Link, view: View | None = None) -> list[Problem]:
+    """Return the problems of a cluster, the worst first. Raises `Failed` if no broker answers.
+
+    A caller that has just read a `view` over this link can pass it.
+    """
+    view = view or partitions.look(link)
+    running = [node_id for node_id, broker in view.brokers.items() if broker is not None]
+    found = []
+    moves: dict[TopicPartition, Move] = {}
+    try:
+        if view.controller == NOBODY:
+            found.append(_NO_CONTROLLER)
+        else:
+            with suppress(Unsupported):  # a Kafka with ZooKeeper has no voters
+                found += of_quorum(quorum.read(link, running))
+            moves = reassignments.ongoing(link)
+            found += of_moves(moves.values(), running, _throttled(link, running))
+    except Unsupported:
+        pass  # before Kafka 2.4, only ZooKeeper knows the moves
+    except Unanswered:
+        found.append(_NO_CONTROLLER)
+    except Failed as error:
+        advice = "use a user with the permission Describe on the cluster"
+        found.append(Problem(Severity.UNKNOWN, "not-checked", f"voters and moves are not checked: {error}", advice))
+    found += of_brokers(view, moves)
+    troubled = sorted({partition.topic for partition in view.partitions if not partition.healthy})
+    found += of_partitions(view.partitions, moves, configs.min_insync_replicas(link, troubled))
+    return sorted(found, key=lambda problem: list(Severity).index(problem.severity))
+
+
+def wait(cluster: Cluster, seconds: float, seen: Callable[[list[Problem]], None]) -> list[Problem]:
+    """Check until the cluster is healthy or the time is over, and return the last problems. `seen` gets the earlier ones."""
+    deadline = time.monotonic() + seconds
+    while True:
+        try:
+            with connect(cluster) as link:
+                found = problems(link)
+        except Failed as error:
+            advice = "start the brokers, or check --bootstrap and the client configs"
+            found = [Problem(Severity.ERROR, "unreachable", error.message, advice)]
+        if is_healthy(found) or time.monotonic() >= deadline:
+            return found
+        seen(found)
+        time.sleep(PAUSE_SECONDS)
+
+
+def _throttled(link: Link, running: Iterable[int]) -> list[int]:
+    found: list[int] = []
+    for node_id in running:
+        with suppress(Failed):  # this gives only a warning, so a user who may not read configs can check the health
+            found += throttles.rates(link, [node_id])
+    return found
+
+
+def of_quorum(found: Quorum) -> Iterator[Problem]:
+    """The voters that do not count."""
+    spare = "; the cluster has no spare voter" if found.spare <= 0 else ""
+    for node_id, voter in found.voters.items():
+        if voter.state is State.NEW_DISK:
+            kind, text = "voter-disk-replaced", "runs with a new disk, so its vote does not count"
+            advice = f"run: tautolog cluster voters add {node_id}"
+        elif voter.state is State.SILENT:
+            kind, text = "voter-silent", "does not fetch the metadata, so its vote does not count"
+            advice = f"start node {node_id}, or check its network; if its disk is new or it will not return, run: "
+            advice += f"tautolog cluster voters remove {node_id}"
+        elif voter.state is State.BEHIND:
+            kind, text = "voter-behind", "lacks records of the metadata log"
+            advice = f"wait; if this stays, look at the disk and the log of node {node_id}"
+        else:
+            continue
+        yield Problem(Severity.ERROR, kind, f"voter {node_id} {text}{spare}", advice, (node_id,))
+    if len(found.voters) == 2:
+        text = "the quorum has 2 voters, so the cluster has no controller if one of them fails"
+        advice = "add a third one: tautolog cluster voters add ID"
+        yield Problem(Severity.WARNING, "two-voters", text, advice, tuple(found.voters))
+
+
+def of_brokers(view: View, moves: Mapping[TopicPartition, Move]) -> Iterator[Problem]:
+    """The brokers that are registered or have replicas, and do not serve."""
+    known = set(view.brokers).union(*(partition.replicas for partition in view.partitions))
+    for node_id in sorted(known):
+        if view.brokers.get(node_id) is None:
+            steps = [f"tautolog cluster remove {node_id}"]
+            if any(node_id in partition.replicas for partition in view.partitions):
+                steps.insert(0, f"tautolog cluster drain {node_id}")
+            advice = f"start it; if it will not return, run: {', then '.join(steps)}"
+            waiting = sum(node_id in move.added for move in moves.values())
+            text = f"broker {node_id} is down or does not answer"
+            text += f", and it holds up {count(waiting, 'move')}" if waiting else ""
+            yield Problem(Severity.ERROR, "broker-down", text, advice, (node_id,))
+
+
+def of_partitions(
+    found: Sequence[Partition], moves: Mapping[TopicPartition, Move], minimums: Mapping[str, int]
+) -> Iterator[Problem]:
+    """The partitions without a leader, and those that lack a replica. `minimums` has `min.insync.replicas` by topic."""
+    if offline := [partition for partition in found if partition.leader < 0]:
+        nodes = sorted({node_id for partition in offline for node_id in partition.replicas})
+        text = f"{count(len(offline), 'partition')} without a leader: {_names(offline)}"
+        advice = f"start the brokers with these replicas: {_ids(nodes)}"
+        yield _about(offline, nodes, "no-leader", text, advice)
+    missing: dict[TopicPartition, set[int]] = {}
+    refusing, behind = [], []
+    for partition in found:
+        move = moves.get(partition.topic_partition)
+        needed = partition.replicas if move is None else move.before
+        if partition.leader >= 0 and (lacking := set(needed) - set(partition.in_sync)):
+            missing[partition.topic_partition] = lacking
+            too_few = len(partition.in_sync) < min(minimums.get(partition.topic, 1), len(needed))
+            (refusing if too_few else behind).append(partition)
+    for group, kind, what in (
+        (refusing, "under-min-isr", f"below {configs.MIN_INSYNC}, so writes with acks=all fail"),
+        (behind, "under-replicated", "with a replica that is not in sync"),
+    ):
+        if group:
+            nodes = sorted(set().union(*(missing[partition.topic_partition] for partition in group)))
+            text = f"{count(len(group), 'partition')} {what}: {_names(group)}"
+            advice = f"wait until these brokers run and have caught up: {_ids(nodes)}; tautolog cluster shows their lag"
+            yield _about(group, nodes, kind, text, advice)
+
+
+def of_moves(moves: Collection[Move], running: Collection[int], throttled: Collection[int]) -> Iterator[Problem]:
+    """The moves that have not ended, and a throttle that has outlived its moves."""
+    if moves:
+        text = (
+            f"{count(len(moves), 'partition')} being moved{', with a throttle' if throttled else ''}: {_names(moves)}"
+        )
+        stuck = any(node_id not in running for move in moves for node_id in move.added)
+        advice = (
+            "to give up, run: tautolog cluster moves --cancel"
+            if stuck
+            else "tautolog cluster moves --wait follows them"
+        )
+        yield Problem(Severity.WARNING, "moving", text, advice, (), tuple(move.topic_partition for move in moves))
+    elif throttled:
+        text = f"no partition is being moved, but replication is still throttled on these brokers: {_ids(throttled)}"
+        advice = "remove the throttle, because it slows a recovery: tautolog cluster moves --wait"
+        yield Problem(Severity.WARNING, "throttle-left", text, advice, tuple(throttled))
+
+
+def _about(found: Sequence[Partition], nodes: Iterable[int], kind: str, text: str, advice: str) -> Problem:
+    return Problem(Severity.ERROR, kind, text, advice, tuple(nodes), tuple(one.topic_partition for one in found))
+
+
+def _ids(nodes: Iterable[int]) -> str:
+    return ", ".join(map(str, nodes))
+
+
+def _names(found: Collection[Partition] | Collection[Move]) -> str:
+    """Name the first partitions. Internal topics come last, because their many partitions would hide the others."""
+    ordered = sorted((one.topic_partition for one in found), key=lambda one: (one[0].startswith("__"), one))
+    more = f" and {len(ordered) - NAMED} more" if len(ordered) > NAMED else ""
+    return ", ".join(f"{topic}:{index}" for topic, index in ordered[:NAMED]) + more

@@ -1,0 +1,89 @@
+"""Which voters count, and which problems `cluster health` finds in the answers of a cluster."""
+
+import pytest
+
+from tautolog.client import health
+from tautolog.client.admin import voters
+from tautolog.client.admin.placement import Move
+from tautolog.client.errors import Failed
+from tautolog.client.reading import quorum
+from tautolog.client.reading.partitions import Partition, View
+from tautolog.core.messages import describe_quorum as messages
+
+NOW, END = 100_000, 50
+OLD, NEW = b"o" * 16, b"n" * 16
+
+
+def member(node_id, directory=OLD, offset=END, fetched=NOW, caught_up=NOW):
+    return messages.ReplicaState(node_id, directory, offset, fetched, caught_up)
+
+
+def quorum_with(*others, observers=(), running=()):
+    data = messages.DescribeQuorumResponsePartitionData(0, 0, "", 1, 7, END, [member(1), *others], list(observers))
+    topic = messages.DescribeQuorumResponseTopicData("__cluster_metadata", [data])
+    return quorum.of_answer(messages.DescribeQuorumResponse(0, "", [topic]), running)
+
+
+NEVER = member(3, OLD, -1, -1, -1)
+
+
+@pytest.mark.parametrize(
+    ("third", "observers", "running", "kinds"),
+    [
+        (member(3), [], [3], []),
+        (member(3, offset=END - 1, caught_up=NOW - 100), [], [3], []),
+        (member(3, offset=END - 1, caught_up=NOW - 9000), [], [3], ["voter-behind"]),
+        (member(3, fetched=NOW - 9000), [], [3], ["voter-silent"]),
+        (NEVER, [], [], ["voter-silent"]),
+        (NEVER, [], [3], ["voter-disk-replaced"]),  # as Tautolog shows a new disk
+        (member(3, fetched=NOW - 2000), [member(3, NEW)], [], ["voter-disk-replaced"]),  # as Kafka does
+        (member(3, NEW), [member(3, OLD, fetched=NOW - 2000)], [3], []),  # Kafka remembers the old disk
+    ],
+)
+def test_voter_counts_only_if_it_follows_with_its_own_disk(third, observers, running, kinds):
+    found = list(health.of_quorum(quorum_with(member(2), third, observers=observers, running=running)))
+    assert [problem.kind for problem in found] == kinds
+    assert all(problem.nodes == (3,) and "no spare voter" in problem.text for problem in found)
+    assert health.is_healthy(found) == (not kinds)
+
+
+def test_two_voters_are_a_warning():
+    found = list(health.of_quorum(quorum_with(member(2))))
+    assert [problem.kind for problem in found] == ["two-voters"]
+    assert health.is_healthy(found)
+
+
+def test_voter_stays_if_the_others_would_have_no_majority():
+    found = quorum_with(member(2), NEVER)
+    voters.check_removal(found, 3)
+    with pytest.raises(Failed, match="voter 3 does not count"):
+        voters.check_removal(found, 2)
+    with pytest.raises(Failed, match="the last voter"):
+        voters.check_removal(quorum_with(), 1)
+
+
+MOVE = Move("t", 0, (1, 2), (1, 3))
+
+
+@pytest.mark.parametrize(
+    ("leader", "in_sync", "moves", "expected"),
+    [
+        (1, [1, 2, 3], [], []),
+        (1, [1, 2], [], [("under-replicated", (3,))]),
+        (1, [1], [], [("under-min-isr", (2, 3))]),
+        (-1, [], [], [("no-leader", (1, 2, 3))]),
+        (1, [1, 2], [MOVE], []),
+        (1, [1], [MOVE], [("under-min-isr", (2,))]),
+    ],
+)
+def test_partition_needs_a_leader_and_all_replicas_but_new_ones(leader, in_sync, moves, expected):
+    partition = Partition("t", 0, leader, [1, 2, 3], in_sync, {})
+    found = health.of_partitions([partition], {move.topic_partition: move for move in moves}, {"t": 2})
+    assert [(problem.kind, problem.nodes) for problem in found] == expected
+
+
+def test_broker_is_down_also_if_only_a_replica_names_it():
+    view = View("id", 1, {1: object(), 4: None}, [Partition("t", 0, 1, [1, 2], [1], {})])
+    unregistered, empty = health.of_brokers(view, {})
+    assert unregistered.advice.endswith("tautolog cluster drain 2, then tautolog cluster remove 2")
+    assert empty.advice.endswith("run: tautolog cluster remove 4")
