@@ -3,8 +3,10 @@
 import pytest
 
 from support.cluster_world import WALL_MS, ClusterWorld
-from tautolog.core import slices
+from tautolog.core import journal, slices
 from tautolog.core.errors import ErrorCode
+from tautolog.core.groups.group import CommittedOffset
+from tautolog.core.groups.records import OffsetKey
 from tautolog.core.journal import coordinator_of
 from tautolog.core.log.log import Log
 from tautolog.core.messages import api_keys
@@ -242,6 +244,30 @@ def test_offsets_do_not_look_uncommitted_if_their_group_is_loaded_again_meanwhil
     assert (answer.error_code, offsets) == (
         (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, []) if reloads else (0, [7] * WIDE)
     )
+
+
+def test_a_marker_during_an_interrupted_load_does_not_end_a_later_transaction(world, monkeypatch):
+    def coordinator():
+        return coordinator_of(second.broker.image, OFFSETS_TOPIC, "g")
+
+    monkeypatch.setattr(journal, "RELOAD_AGAIN_MS", 600_000)
+    world.create_groups()
+    first = world.processes[coordinator_of(world.controller().broker.image, OFFSETS_TOPIC, "g")]
+    groups, partition = first.broker.groups, first.broker.groups.journal.partition("g")
+    second = world.processes[partition.replicas[1]]
+    for _ in range(2):  # the second load waits
+        first.step(lambda _: groups.reload())
+        world.run(100)
+    first.step(lambda _: groups.offsets.end_transaction(partition.index, 7, committed=False))
+    first.paused = True
+    assert world.run(30_000, lambda: coordinator() == second.node_id and not second.broker.groups.journal.check("g"))
+    offsets = {("orders", 0): CommittedOffset(5, -1, "", WALL_MS)}
+    second.step(lambda _: second.broker.groups.offsets.commit("g", offsets, (7, 0)))
+    first.resume()
+    assert world.run(30_000, lambda: not partition.leads and first.node_id in partition.isr)
+    second.kill()
+    assert world.run(30_000, lambda: partition.leads and not groups.journal.check("g"))
+    assert OffsetKey("g", "orders", 0) in groups.offsets.open
 
 
 # a transactional Produce

@@ -91,6 +91,7 @@ class GroupCoordinator:
             self._started = True
             self._check_later()
         self.journal.changed(changes)
+        self.offsets.forget_former_markers()
         for topic in changes.deleted:
             self.offsets.topic_deleted(topic.name)
         for steps in self._steps.values():

@@ -63,7 +63,7 @@ class Offsets:
         self._metadata = metadata
         self.open = OpenOffsets()
         self._groups_of: dict[str, dict[str, None]] = {}  # the groups that have offsets of each topic
-        self._ended_meanwhile: dict[int, list[tuple[int, bool]]] = {}
+        self._ended_meanwhile: dict[tuple[int, int], list[tuple[int, bool]]] = {}  # by partition and leader epoch
         self._orphans = Backlog(runtime, "the removal of offsets", self._remove_orphans, journal.reload)
 
     # -- loading
@@ -79,11 +79,18 @@ class Offsets:
 
         The load may have read some of them. A second end changes nothing, because no transaction could begin meanwhile.
         """
-        while ended := self._ended_meanwhile.pop(index, None):
+        self.forget_former_markers()
+        while ended := self._ended_meanwhile.pop((index, self._journal.epochs[index]), None):
             for producer_id, committed in ended:
                 offsets = self.open.end(index, producer_id, committed=committed)
                 self._learn(offsets.items())
                 yield RECORD + ENTRY * len(offsets)
+
+    def forget_former_markers(self) -> None:
+        """Drop the markers that came during a load in a former leader epoch. Their producers may have begun other transactions."""
+        for index, epoch in list(self._ended_meanwhile):
+            if self._journal.epochs.get(index) != epoch:
+                del self._ended_meanwhile[index, epoch]
 
     def closed(self, group: Group) -> None:
         """The coordinator has forgotten a group."""
@@ -196,7 +203,7 @@ class Offsets:
     def end_transaction(self, index: int, producer_id: int, *, committed: bool) -> None:
         """A transaction has ended in this partition of `__consumer_offsets`."""
         if index in self._journal.unread:
-            self._ended_meanwhile.setdefault(index, []).append((producer_id, committed))
+            self._ended_meanwhile.setdefault((index, self._journal.epochs[index]), []).append((producer_id, committed))
         else:
             self._learn(self.open.end(index, producer_id, committed=committed).items())
 
