@@ -14,8 +14,13 @@ from tautolog.core.groups.exclusive_steps import ExclusiveSteps
 from tautolog.core.groups.heartbeat_steps import HeartbeatSteps
 from tautolog.core.groups.offsets import Offsets
 from tautolog.core.groups.open_offsets import OpenOffsets
+from tautolog.core.groups.share.heartbeats import ShareHeartbeats
+from tautolog.core.groups.streams.heartbeats import StreamsHeartbeats
+from tautolog.core.journal import Journal
+from tautolog.core.share.coordinator import ShareCoordinator
 from tautolog.core.share.fetches import ShareFetches
 from tautolog.core.share.in_flight import InFlight
+from tautolog.core.share.leader import ShareLeader
 from tautolog.core.share.sessions import ShareSessions
 from tautolog.core.transactions import coordinator
 from tautolog.core.transactions.coordinator import TransactionCoordinator
@@ -23,6 +28,18 @@ from tautolog.core.transactions.coordinator import TransactionCoordinator
 from .loading import Edit
 
 QUICK = {
+    "empty_group_is_not_stored_again": Edit(
+        Rebalances.complete_join, "self._emptied.add_later(group)", "pass", "crowd", "nothing repeats"
+    ),
+    "classic_group_drops_the_offsets": Edit(
+        Joining._create, "group.offsets = before.offsets", "pass", "crowd", "loses offsets"
+    ),
+    "new_leader_epoch_is_ignored": Edit(
+        Journal._follows, " and self.epochs[index] == partition.leader_epoch", "", "crowd", "new leader epoch"
+    ),
+    "thread_is_not_told_its_tasks_again": Edit(
+        StreamsHeartbeats._beat, "joins or moved or behind", "joins or moved", "crowd", "not told its tasks"
+    ),
     "old_generation_may_beat": Edit(
         Membership._check,
         "generation == group.generation",
@@ -56,6 +73,35 @@ QUICK = {
     ),
 }
 MORE = {
+    "refused_share_partitions_stay": Edit(
+        ShareHeartbeats.set_partitions, "group.undo()", "pass", "sharers", "has changed its share-partitions"
+    ),
+    "initialized_partitions_are_not_assigned": Edit(
+        ShareHeartbeats.set_partitions, "self._checked.discard(group.group_id)", "pass", "sharers", "that have a state"
+    ),
+    "failed_write_of_a_share_partition_is_not_repeated": Edit(
+        ShareLeader._repeat_if_failed, "if not shared.owed:", "if False:", "sharers", "repeats a failed write"
+    ),
+    "former_group_coordinator_initializes": Edit(
+        ShareCoordinator.initialize, "error = ErrorCode.FENCED_STATE_EPOCH", "pass", "sharers", "an initialization"
+    ),
+    "deleted_records_stay_in_flight": Edit(
+        ShareLeader.find,
+        "known.in_flight.delete_records(leading.log_start_offset)",
+        "pass",
+        "sharers",
+        "former log start",
+    ),
+    "classic_member_need_not_sync": Edit(
+        ClassicMembers.join,
+        "self._heartbeats.steps.expect(group.group_id, member_id, member.rebalance_timeout_ms)",
+        "pass",
+        "crowd",
+        "no rebalance timeout",
+    ),
+    "old_epoch_fetches_offsets": Edit(
+        Offsets.check_fetch, "epoch == current.epoch", "epoch <= current.epoch", "crowd", "the OffsetFetch of"
+    ),
     "previous_epoch_may_own_anything": Edit(
         ExclusiveSteps._find_member,
         " and owned is not None and owned <= current.assigned.keys()",

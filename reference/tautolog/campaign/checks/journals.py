@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
+from tautolog.campaign.checks.loading import timers
 from tautolog.campaign.checks.observer import Node, Observer, Rule, around
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
@@ -22,6 +23,7 @@ from tautolog.core.groups.group import Group
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.share.states import DELETE, INITIALIZE
 from tautolog.core.journal import Journal
+from tautolog.core.ports import Instant
 from tautolog.sim.guarantees import Guarantee
 
 _GO_ON: Final = (ErrorCode.MEMBER_ID_REQUIRED, ErrorCode.GROUP_MAX_SIZE_REACHED)
@@ -67,6 +69,7 @@ class GroupChanges(Rule):
     def __init__(self, observer: Observer) -> None:
         super().__init__(observer)
         self._refused: Counter[Node] = Counter()
+        self._changed: set[Node] = set()
 
     def watch(self, node: Node) -> None:
         """See `Rule.watch`."""
@@ -75,6 +78,7 @@ class GroupChanges(Rule):
         def write(write: Callable[..., ErrorCode], *arguments: Any) -> ErrorCode:
             error = write(*arguments)
             self._refused[node] += bool(error)
+            self._changed.add(node)
             return error
 
         def of_request(*arguments: Any) -> str:
@@ -97,6 +101,13 @@ class GroupChanges(Rule):
         around(groups.journal, "write", write)
         around(groups.rebalances, "complete_join", partial(self._complete_join, node))
         around(groups.share_heartbeats._states, "_change", partial(_after_commit, node))
+
+    def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002  # any step
+        """Check the timers after each write. The next request of a member may set one that is missing."""
+        if node in self._changed:
+            self._changed.remove(node)
+            for problem in timers.of_groups(node.broker):
+                node.fail(problem, Guarantee.PROGRESS)
 
     def _change(
         self, node: Node, name: str, id_of: Callable[..., str], call: Callable[..., Any], *arguments: Any

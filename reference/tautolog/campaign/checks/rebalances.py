@@ -60,14 +60,20 @@ class ClassicRebalances(Rule):
         self._replying: set[Asked] = set()
 
     def watch(self, node: Node) -> None:
-        """Note the answers that wait for a commit."""
+        """Note the answers that wait for a commit, and check a group after each of its timeouts."""
 
         def reply(reply: Callable[..., None], names: Any, token: Any, answer: Any) -> None:
             reply(names, token, answer)
             if token in node.asked:
                 self._replying.add(node.asked[token])
 
+        def timeout(timeout: Callable[..., None], group: ClassicGroup, *others: Any) -> None:
+            timeout(group, *others)
+            self._check(node, group)
+
         around(node.broker.groups.journal, "reply", reply)
+        for name in ("_expire_session", "_reservation_over", "_sync_overdue"):
+            around(node.broker.groups.rebalances, name, timeout)
         for name in ("join", "sync", "heartbeat"):
             around(node.broker.groups.membership._classic_members, name, partial(_in_consumer_group, node, name))
 
@@ -92,7 +98,7 @@ class ClassicRebalances(Rule):
                     node.fail(f"group {group.group_id} has other assignments than its leader", Guarantee.ONE_OWNER)
 
     def look(self, node: Node) -> None:
-        """Timers change groups, too."""
+        """Loads and the end of a rebalance change groups, too."""
         for group in node.broker.groups.groups.values():
             if isinstance(group, ClassicGroup):
                 self._check(node, group)

@@ -130,7 +130,7 @@ def _groups(mix: Mix) -> Values:
         "offsets.retention.minutes": [1 if expiry else 10_080],
         "offsets.retention.check.interval.ms": [timeout if expiry else 600_000],
         "group.initial.rebalance.delay.ms": [0, 0, delay],
-        "group.min.session.timeout.ms": [timeout],
+        "group.min.session.timeout.ms": [timeout // 10],
         "group.streams.num.standby.replicas": [0, 1, 2],
         "group.streams.initial.rebalance.delay.ms": [0, delay],
     }

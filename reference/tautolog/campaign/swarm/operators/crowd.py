@@ -67,6 +67,8 @@ class _Member:
     owned: list[TopicPartition] = attrs.field(factory=list)
     tasks: tuple[list[Any], list[Any]] = ([], [])
     """The active and the standby tasks of a thread."""
+    session_ms: int = 0
+    rebalance_ms: int = 0
     chosen: str | None = None
     """The protocol of its generation."""
     joins: bool = True
@@ -85,8 +87,8 @@ class Crowd(Zombies):
         self._members: list[_Member] = []
         self._steps = self._joined_count = 0
         self._kinds: Sequence[str] = ()
-        self._session_ms = int(scene.settings.get("group.min.session.timeout.ms", 6000))
-        self._rebalance_ms = stream.pick([60, 60, 150, 2 * self._session_ms])
+        self._shortest_ms = int(scene.settings.get("group.min.session.timeout.ms", 6000))
+        self._session_ms = 10 * self._shortest_ms
         store = [streams.TopicInfo(f"{self.name}-store")]
         stateful = streams.Subtopology("0", [next(iter(scene.topics))], state_changelog_topics=store)
         self._topology = streams.Topology(1, [stateful, streams.Subtopology("1", [self.name])])
@@ -110,9 +112,9 @@ class Crowd(Zombies):
             yield from self._settle(broker)
         elif roll < 21:
             yield from self._restart(broker)
-        elif roll < 25:
+        elif roll < 27:
             yield from self._change_topic()
-        elif member.waits_until_ms > self.now_ms and roll > 32:
+        elif member.waits_until_ms > self.now_ms and roll > 34:
             return
         elif roll < 70 or not member.epoch:
             yield from self._act(broker, member)
@@ -127,8 +129,12 @@ class Crowd(Zombies):
         kind = self.stream.pick(self._kinds)
         self._joined_count += 1
         member_id = "" if kind == _CLASSIC else f"member-{self._joined_count}"
-        self._members.append(_Member(member_id, instance_id, kind, self.stream.happens(150_000)))
-        return self._members[-1]
+        member = _Member(member_id, instance_id, kind, self.stream.happens(150_000))
+        member.session_ms = self.stream.pick([self._shortest_ms, self._session_ms, self._session_ms])
+        # a short time for a stubborn member, so that it runs out before the next phase
+        member.rebalance_ms = self.stream.pick([1, 10] if member.stubborn else [30, 60, 60, 150, 150, self._session_ms])
+        self._members.append(member)
+        return member
 
     def _act(self, broker: int, member: _Member) -> Script[None]:
         return {_CLASSIC: self._classic, _CONSUMER: self._heartbeat, _STREAMS: self._thread}[member.kind](
@@ -188,7 +194,7 @@ class Crowd(Zombies):
             if stream.happens(700_000):  # else it goes on, and must be fenced
                 self._forget(old)
             new = self._add(old.instance_id)
-            new.topics, new.protocols = old.topics, old.protocols
+            new.topics, new.protocols, new.stubborn = old.topics, old.protocols, False
             yield from self._act(broker, new)
 
     def _change_topic(self) -> Script[None]:
@@ -220,7 +226,8 @@ class Crowd(Zombies):
         topics = [committing.OffsetCommitRequestTopic(topic, partitions=[part])]
         sender = (-1, "", None) if stream.happens(100_000) else (member.epoch, member.member_id, member.instance_id)
         body = committing.OffsetCommitRequest(self.name, *sender, topics=topics)
-        if member.kind == _CLASSIC and stream.happens(300_000):  # in these versions, the client chooses the retention
+        # In old versions the client chooses the retention. Kafka's record for that has no topic id, so the topic must stay.
+        if member.kind == _CLASSIC and topic != self.name and stream.happens(400_000):
             body.group_instance_id, body.retention_time_ms = None, stream.pick([1, self._session_ms])
             yield from self.send(broker, body, 2, 4)
         else:
@@ -276,7 +283,7 @@ class Crowd(Zombies):
         if not member.epoch:
             if self.name not in dict(self._partitions()):  # without it, there are no tasks
                 yield from self._change_topic()
-            body.topology, body.rebalance_timeout_ms = self._topology, self._rebalance_ms
+            body.topology, body.rebalance_timeout_ms = self._topology, member.rebalance_ms
             # A member keeps its process, also after a restart. The checks could not compare the threads of a process otherwise.
             body.process_id = member.instance_id or ("first", "second")[int(member.member_id[-1]) % 2]
             body.user_endpoint = stream.pick([None, streams.StreamsGroupHeartbeatRequestEndpoint(member.member_id, 80)])
@@ -298,9 +305,9 @@ class Crowd(Zombies):
         body = self._request(member, member.epoch)
         if not member.epoch or stream.happens(150_000):
             self._subscribe(member)
-            body.subscribed_topic_names, body.rebalance_timeout_ms = member.topics, self._rebalance_ms
+            body.subscribed_topic_names, body.rebalance_timeout_ms = member.topics, member.rebalance_ms
             body.server_assignor = stream.pick([None, "range", "uniform"])
-            if self.name not in member.topics or stream.happens(200_000):
+            if self.name not in member.topics or stream.happens(500_000):
                 body.subscribed_topic_regex = stream.pick(["", "cr.*d", "cr.*d"]) if patterns.AVAILABLE else None
         if not member.epoch or stream.happens(750_000):
             body.topic_partitions = [
@@ -330,7 +337,7 @@ class Crowd(Zombies):
                 metadata = write_subscription(Subscription(member.topics, stream.pick([[], member.owned])))
                 member.protocols = [JoinGroupRequestProtocol(name, metadata) for name in stream.pick(_PROTOCOLS)]
             member.waits_until_ms = self.now_ms + self._session_ms
-            timeouts = self._session_ms, self._rebalance_ms
+            timeouts = member.session_ms, member.rebalance_ms
             join = JoinGroupRequest(self.name, *timeouts, *sender[2:], "consumer", member.protocols)
             yield from self.post(broker, join, partial(self._joined, member), 5 if member.instance_id else 1)
         else:

@@ -230,7 +230,7 @@ class Members(Operator):
         if not member.topics or self.stream.below(2):
             self._subscribe(member)
         protocols = [JoinGroupRequestProtocol("range", write_subscription(Subscription(member.topics, [])))]
-        session_ms = 2 * int(self.scene.settings.get("group.min.session.timeout.ms", 6000))
+        session_ms = 20 * int(self.scene.settings.get("group.min.session.timeout.ms", 600))
         body = JoinGroupRequest(self.group, session_ms, 50, member.member_id, member.instance_id, "consumer", protocols)
         since = 5 if member.instance_id else 1
         answer = yield from self._send(broker, member, body, ErrorCode.MEMBER_ID_REQUIRED, *rejoin, since=since)

@@ -74,9 +74,7 @@ class Offsets(_OfGroup):
 
     def _commit(self, subject: Subject) -> Change:
         offsets = {index: (self.stream.below(1000), self.stream.pick(["", "né"])) for index in self._some_indexes()}
-        body = self._request(subject, offsets)
-        body.retention_time_ms = self.stream.pick([-1, 1 << 40])
-        return Change(body, subject.state | offsets)
+        return Change(self._request(subject, offsets), subject.state | offsets)
 
     def _commit_wrongly(self, subject: Subject) -> Change:
         stranger = self._request(subject, {0: (5, "")})
