@@ -45,7 +45,12 @@ async def search(
     """Serve until the node has found its cluster. Return None after a signal, or the error that stopped the node."""
     storage = _NoStorage()
     node = make(cast("Storage", storage))
-    server = Server(node, storage, endpoints, fsync=Fsync.NEVER, now=now, say=say, secured=secured)
+
+    def warn(level: str, text: str) -> None:
+        if level != "info":  # the end of the search is no stop of the node
+            say(level, text)
+
+    server = Server(node, storage, endpoints, fsync=Fsync.NEVER, now=now, say=warn, secured=secured)
     signalled = False
 
     def stop() -> None:

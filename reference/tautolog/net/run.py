@@ -187,12 +187,13 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
     descriptors = _raise_descriptors()
     with contextlib.ExitStack() as stack:
         listeners = _Listeners(options, stack)
-        found = None
+        found: Found | None = None
         if _must_search(options):
             with asyncio.Runner(loop_factory=_fast_loop()) as runner:
-                found = runner.run(_search(options, listeners))
-            if not isinstance(found, Found):
-                return found
+                result = runner.run(_search(options, listeners))
+            if not isinstance(result, Found):
+                return result
+            found = result
         identity, _lock = _claim(options, found)
         shares = divide(descriptors, len(listeners.bound), cluster=options.node_listen is not None)
         try:

@@ -1,6 +1,8 @@
 """Files in the style of Apache Kafka 4: they name the quorum with `controller.quorum.bootstrap.servers`, and have no cluster id."""
 
 import os
+import re
+import subprocess
 from contextlib import ExitStack
 
 import pytest
@@ -8,6 +10,7 @@ from click.testing import CliRunner
 
 from support.served import wait_for
 from tautolog.cli.main import tautolog
+from tautolog.experiments.systems.kafka import ApacheKafka, class_path
 from tautolog.local.ports import free_ports
 from tautolog.local.served import Served
 from tautolog.net.directory import MARKER, check, claim
@@ -78,6 +81,47 @@ def test_brokers_without_a_listener_for_nodes_replicate(tmp_path):
         run(brokers[0], "produce", "orders", text="one\n")
         assert run(brokers[1], "consume", "orders") == "one\n"
         assert "kraft.version\t1\t1\t1" in run(brokers[1], "features")
+
+
+@pytest.mark.nightly
+@pytest.mark.apache_kafka
+def test_tools_of_kafka_use_controllers_that_need_a_login(tmp_path):
+    if why := ApacheKafka.missing():
+        pytest.skip(why)
+    login = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="node" password="secret";'
+    ports = free_ports(3)
+    common = {
+        "controller_quorum_bootstrap_servers": ",".join(f"127.0.0.1:{port}" for port in ports),
+        "listener_security_protocol_map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
+        "sasl_mechanism_controller_protocol": "PLAIN",
+        "listener_name_controller_plain_sasl_jaas_config": login,
+        "authorizer_class_name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super_users": "User:node",
+    }
+    listeners = [*(f"CONTROLLER://127.0.0.1:{port}" for port in ports), "PLAINTEXT://127.0.0.1:0"]
+    nodes = [
+        Node(tmp_path / str(number), node_id=number, process_roles=role, listeners=listener, **common)
+        for number, listener, role in zip((1, 2, 3, 4), listeners, [*["controller"] * 3, "broker"], strict=True)
+    ]
+    client = tmp_path / "client.properties"
+    client.write_text(f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login}\n", "utf-8")
+
+    def tool(name, line):
+        options = f"--bootstrap-controller 127.0.0.1:{ports[2]} --command-config {client}"
+        main = f"org.apache.kafka.tools.{name}"
+        command = ["java", "-XX:TieredStopAtLevel=1", "-cp", class_path(), main, *line.format(options).split()]
+        return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+    with ExitStack() as stack:
+        start(stack, nodes)
+        assert re.search(r"LeaderId: +[123]", tool("MetadataQuorumCommand", "{} describe --status"))
+        assert re.search(r"kraft.version.*FinalizedVersionLevel: 1", tool("FeatureCommand", "{} describe"))
+        assert str(ports[0]) in tool("ClusterTool", "list-endpoints {}")
+        tool("AclCommand", "{} --add --allow-principal User:ann --operation Read --topic orders")
+        assert "User:ann" in tool("AclCommand", "{} --list")
+        entity = "{} --entity-type brokers --entity-name 3"
+        tool("ConfigCommand", f"{entity} --alter --add-config max.connections=77")
+        assert "max.connections=77" in tool("ConfigCommand", f"{entity} --describe")
 
 
 @pytest.mark.slow

@@ -10,6 +10,7 @@ from tautolog.core.messages import incremental_alter_configs as altering
 from tautolog.core.messages.create_acls import CreateAclsRequest
 from tautolog.core.messages.describe_cluster import DescribeClusterRequest
 from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.core.messages.unregister_broker import UnregisterBrokerRequest
 from tautolog.sim.cluster import CLUSTER_ID, CONTROLLER_ID, NODE_PORT, Cluster
 
 
@@ -70,3 +71,16 @@ def test_controller_that_is_not_active_closes_the_connection_if_the_answer_has_n
     with pytest.raises(Closed):
         ask(lab, process, CreateAclsRequest([]), 3)
     assert process.is_serving
+
+
+def test_voter_without_a_registration_has_configs(lab):
+    process = follower(lab)
+    active = next(one for one in lab.brokers if one.node.quorum.leader)
+    node_id = process.node.node_id
+    process.kill()
+    assert not ask(lab, active, UnregisterBrokerRequest(node_id), 0).error_code
+    for name, error in ((str(node_id), ErrorCode.NONE), ("9", ErrorCode.INVALID_REQUEST)):
+        change = altering.AlterConfigsResource(
+            Resource.BROKER, name, [altering.AlterableConfig("max.connections", 0, "77")]
+        )
+        assert ask(lab, active, altering.IncrementalAlterConfigsRequest([change]), 1).responses[0].error_code == error

@@ -280,7 +280,8 @@ class Controller:
 
         Return the reason if it fails.
         """
-        node_id = self.quorum.node_id
+        # A node that is only a controller has no registration, but it has configs.
+        node_id = next((voter for voter in self.quorum.voters.ids if str(voter) == resource), self.quorum.node_id)
         records = config_changes.config_records(self.image, self.config, node_id, kind, resource, changes)
         if isinstance(records, Refusal):
             return records

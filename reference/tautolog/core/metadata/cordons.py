@@ -6,7 +6,6 @@ run time from the metadata. A value of the start comes as a feature in the regis
 
 from __future__ import annotations
 
-from pathlib import PurePosixPath
 from typing import Final
 
 from tautolog.core.configs.definitions import Resource, trim
@@ -24,8 +23,8 @@ def entries(text: str) -> list[str]:
 
 def problem(text: str, *directories: str) -> str | None:
     """Return why a broker cannot get this value, or None. `directories` are the names of its data directory."""
-    known = {PurePosixPath(name) for name in (ALL, *directories)}
-    other = next((entry for entry in entries(text) if PurePosixPath(entry) not in known), None)
+    known = {name.rstrip("/") for name in (ALL, *directories)}
+    other = next((entry for entry in entries(text) if entry.rstrip("/") not in known), None)
     if other is None:
         return None
     if not directories:
