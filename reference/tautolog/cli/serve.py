@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -51,6 +52,11 @@ POLICIES = ("never", "interval", "always")
     help="Read broker configs from a file: TOML, or lines NAME=VALUE.",
 )
 @click.option(
+    "--from-env",
+    is_flag=True,
+    help="Read broker configs from the KAFKA_* variables of Apache Kafka's image. They override --config.",
+)
+@click.option(
     "--brokers", type=click.IntRange(1, 99), help="Run a cluster with this number of brokers, each in its own process."
 )
 @click.option("--racks", metavar="RACK,...", help="With --brokers: the racks of the brokers, in turn.")
@@ -64,6 +70,7 @@ def serve(
     fsync_interval_ms: int | None,
     pairs: tuple[str, ...],
     config: Path | None,
+    from_env: bool,
     brokers: int | None,
     racks: str | None,
     observing: Observing,
@@ -73,6 +80,7 @@ def serve(
     When the broker is ready, it prints one line with its address on standard output. The log goes to standard error. Ctrl-C
     or SIGTERM stops the broker. Exit codes: 0 stopped, 64 wrong usage, 70 a bug in tautolog, 74 the disk failed.
     """
+    from tautolog.cli.environment import read_environment
     from tautolog.core.configs.broker import BrokerConfig
     from tautolog.core.ports import StorageError, SyncFailed
     from tautolog.net.node import Fsync
@@ -80,8 +88,11 @@ def serve(
     from tautolog.net.run import run
     from tautolog.net.server import DiskTooSlow
 
+    if from_env and brokers is not None:
+        raise Usage("--from-env has the configs of one node: leave out --brokers")
     try:
-        written = read_settings(config) | read_pairs(pairs)
+        written = read_environment(os.environ, config, printing.problem) if from_env else read_settings(config)
+        written |= read_pairs(pairs)
         settings = {name: values.config(name, text) for name, text in written.items()}
     except ValueError as error:
         raise Usage(str(error)) from None
@@ -128,8 +139,6 @@ def serve(
     with _refusals():
         ended = run(options, partial(ready, observing, options.data))
     if isinstance(ended, DiskTooSlow):
-        import os
-
         os._exit(DONE)  # Python would wait for the sync thread, which cannot be stopped
     if isinstance(ended, (StorageError, SyncFailed)):
         return DISK_FAILED
