@@ -11,6 +11,7 @@ output of the block before it, and `…` in it stands for any text. Each other b
 | `start: NAME` | `sh` | runs it in another terminal, and leaves it running; a `text` block after it is a part of its output |
 | `output: NAME` | `text` | waits until this terminal has printed it |
 | `repeat` | `sh` | runs it until it prints the `text` block after it, because a program in another terminal needs time |
+| `host: NAME, …` | any | does it on each of these hosts (`hosts.py`), which other hosts know as `NAME.example.com` |
 | `numbers vary` | `text` | accepts other numbers |
 | `stop: NAME` | none | presses Ctrl-C in this terminal; the program must exit with 0, or as a mark `exit code: N` says |
 | `not run: REASON` | any | cannot do this here, or it is only an example |
@@ -20,16 +21,22 @@ output of the block before it, and `…` in it stands for any text. Each other b
 
 import os
 import re
+import runpy
 import shlex
 import signal
 import socket
 import subprocess
 import sys
 import time
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, chdir, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
+
+if __package__:
+    from support.hosts import Hosts
+else:  # as a script, it adds nothing to the path of the programs that it starts
+    Hosts = runpy.run_path(str(Path(__file__).with_name("hosts.py")))["Hosts"]
 
 TIMEOUT_S = 120
 STEP = re.compile(r"^(?:<!-- ([^\n]*) -->\n)?```(\w*)\n(.*?)^```$|^<!-- ([^\n]*) -->$", re.DOTALL | re.MULTILINE)
@@ -70,13 +77,17 @@ def _problem(step, previous, text_before):
     for mark, value in step.marks.items():
         if mark in {"file", "append", "edit"} and f"`{value}`" not in text_before:
             return f"the text does not name the file {value}"
-        if mark not in {"file", "append", "not run"} and LANGUAGES.get(mark) != step.language:
+        if mark not in {"file", "append", "host", "not run"} and LANGUAGES.get(mark) != step.language:
             return f"`{mark}` is no mark for this block"
         if not value and mark not in {"repeat", "numbers vary"}:
             return f"`{mark}` needs a name or a reason"
     if _follows_command(step):
         return None if previous and previous.language == "sh" else "this output belongs to no command"
-    return None if step.marks or step.language == "sh" else "this block needs a mark"
+    return None if step.marks.keys() - {"host"} or step.language == "sh" else "this block needs a mark"
+
+
+def hosts_of(step):
+    return step.marks["host"].split(", ") if "host" in step.marks else []
 
 
 def _follows_command(step):
@@ -95,11 +106,11 @@ def shows(shown, output, *, whole):
 class Terminal:
     """One command in a process group of its own, with its output in a file."""
 
-    def __init__(self, script, log):
+    def __init__(self, script, log, prefix=()):
         self.log = log
         with log.open("wb") as file:
             self.process = subprocess.Popen(
-                ["bash", "-o", "pipefail", "-c", script],
+                [*prefix, "bash", "-o", "pipefail", "-c", script],
                 stdin=subprocess.DEVNULL,
                 stdout=file,
                 stderr=file,
@@ -150,14 +161,22 @@ class Reader:
         self.exports.touch()
         self.terminals = {}
         self.running = []
+        self.prefix = []
+        """Leads to the host of the current step."""
 
     def follow(self, page):
         found = steps(page)
+        names = {host: [f"{host}.example.com"] for step in found for host in hosts_of(step)}
+        hosts = self.cleanup.enter_context(Hosts(names)) if names else None
         for step, following in zip(found, [*found[1:], None], strict=True):
             if "not run" in step.marks or _follows_command(step):
                 continue
             try:
-                self.take(step, following if following and _follows_command(following) else None)
+                for host in hosts_of(step) or [""]:
+                    Path(host).mkdir(exist_ok=True)
+                    with chdir(Path(host)):
+                        self.prefix = hosts.prefix(host, Path.cwd()) if host else []
+                        self.take(step, following if following and _follows_command(following) else None)
             except PageError as error:
                 raise PageError(f"line {step.line}:\n{step.text}{error}") from None
         for name in self.running[::-1]:
@@ -187,7 +206,7 @@ class Reader:
 
     def open(self, script):
         log = self.notes / f"{len(list(self.notes.iterdir()))}.log"
-        terminal = Terminal(script, log)
+        terminal = Terminal(script, log, self.prefix)
         self.cleanup.callback(terminal.close)
         return terminal
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from support import reader, redis_server
+from support import hosts, reader, redis_server
 
 ROOT = Path(__file__).parents[3]
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/tutorial/*.md")), *sorted(ROOT.glob("docs/how-to/*.md"))]
@@ -49,6 +49,8 @@ def follow(page, folder, *, other_ports=False):
 def test_page_works_from_top_to_bottom(page, tmp_path):
     steps = reader.steps(page.read_text(encoding="utf-8"))
     assert any(step.language == "sh" and "not run" not in step.marks for step in steps), "the page runs nothing"
+    if any(map(reader.hosts_of, steps)) and (why := hosts.missing()):
+        pytest.skip(why)
     if problem := follow(page, tmp_path):
         pytest.fail(problem, pytrace=False)
 

@@ -1,0 +1,22 @@
+# Build it in the root of the repository: docker build -f deploy/Dockerfile -t tautolog .
+FROM python:3.13-slim AS build
+WORKDIR /source
+COPY pyproject.toml requirements.lock README.md LICENSE ./
+COPY checkers checkers
+COPY files files
+COPY reference reference
+COPY spec spec
+RUN python -m venv /opt/tautolog \
+    && /opt/tautolog/bin/pip install --no-cache-dir --constraint requirements.lock ".[fast,codecs,regex,oauth]"
+
+FROM python:3.13-slim
+# The user id and the folders are those of the image apache/kafka, so the mounts of its compose files still fit.
+RUN useradd --uid 1000 --no-create-home tautolog \
+    && install -d -o tautolog /var/lib/kafka/data
+COPY --from=build /opt/tautolog /opt/tautolog
+ENV PATH=/opt/tautolog/bin:$PATH
+USER 1000
+VOLUME /var/lib/kafka/data
+# Clients, other nodes, metrics.
+EXPOSE 9092 9093 9404
+CMD ["tautolog", "serve", "--from-env"]

@@ -1,0 +1,122 @@
+"""The commands and variables of the files in `deploy/` start a working cluster. Network namespaces take the place of containers."""
+
+import configparser
+import json
+import os
+import re
+import shlex
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+import yaml
+
+from support import hosts as namespaces
+from support.served import wait_for
+
+DEPLOY = Path(__file__).parents[3] / "deploy"
+IMAGE_COMMAND = json.loads(re.search(r"^CMD (.*)", (DEPLOY / "Dockerfile").read_text("utf-8"), re.MULTILINE)[1])
+PATH = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+
+pytestmark = pytest.mark.slow
+
+
+class Site(ExitStack):
+    """The hosts of one test, a host for clients, and their processes."""
+
+    def __init__(self, folder, names):
+        super().__init__()
+        if why := namespaces.missing():
+            pytest.skip(why)
+        self.folder = folder
+        self.hosts = self.enter_context(namespaces.Hosts(names | {"client": []}))
+        self.environment = {name: text for name, text in os.environ.items() if not name.startswith("KAFKA_")}
+        self.environment["PATH"] = PATH
+
+    def start(self, host, command, variables):
+        with (self.folder / host).open("w") as log:
+            line, environment = [*self.hosts.prefix(host, self.folder), *command], self.environment | variables
+            process = self.enter_context(subprocess.Popen(line, env=environment, stdout=log, stderr=log))
+        self.callback(process.terminate)
+        return process
+
+    def await_ready(self, processes):
+        for host, process in processes.items():
+            log = self.folder / host
+            wait_for(lambda log=log, process=process: "ready on" in log.read_text() or process.poll() is not None)
+            assert process.poll() is None, log.read_text()
+            assert "no effect" not in log.read_text()
+
+    def run(self, host, *command, text=None):
+        line = [*self.hosts.prefix(host, self.folder), *command]
+        done = subprocess.run(line, env=self.environment, input=text, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def assert_replicates(self, bootstrap):
+        cluster = ["orders", "--bootstrap", bootstrap]
+        assert "replication factor 3" in self.run("client", "tautolog", "topic", "create", *cluster)
+        self.run("client", "tautolog", "produce", *cluster, text="one\n")
+        assert self.run("client", "tautolog", "consume", *cluster) == "one\n"
+
+
+def test_compose_file(tmp_path):
+    services = yaml.safe_load((DEPLOY / "compose.yaml").read_text("utf-8"))["services"]
+    with Site(tmp_path, {name: [name] for name in services}) as site:
+        variables = {name: {key: str(one) for key, one in it["environment"].items()} for name, it in services.items()}
+        site.await_ready({name: site.start(name, IMAGE_COMMAND, variables[name]) for name in services})
+        site.assert_replicates("broker-2:9092")
+        for name, service in services.items():
+            site.run(name, *service["healthcheck"]["test"][1:])
+            _, outside, inside = service["ports"][0].split(":")
+            assert f"HOST://localhost:{outside}" in variables[name]["KAFKA_ADVERTISED_LISTENERS"]
+            assert f"HOST://:{inside}" in variables[name]["KAFKA_LISTENERS"]
+            site.run(name, "test", "-f", f"{service['volumes'][0].partition(':')[2]}/meta.properties")
+
+
+def variables_of(container, fields):
+    """Kubernetes replaces `$(NAME)` by a variable that is defined before."""
+    found = {}
+    for one in container["env"]:
+        text = one["value"] if "value" in one else fields[one["valueFrom"]["fieldRef"]["fieldPath"]]
+        found[one["name"]] = re.sub(r"\$\((\w+)\)", lambda name: found[name[1]], text)
+    return found
+
+
+def test_stateful_set(tmp_path):
+    documents = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text("utf-8"))
+    (stateful,) = (one for one in documents if one["kind"] == "StatefulSet")
+    (container,) = stateful["spec"]["template"]["spec"]["containers"]
+    pods = [f"{stateful['metadata']['name']}-{index}" for index in range(stateful["spec"]["replicas"])]
+    names = {pod: [f"{pod}.{stateful['spec']['serviceName']}.shop.svc"] for pod in pods}
+    with Site(tmp_path, names) as site:
+        processes = {}
+        for index, pod in enumerate(pods):
+            fields = {"metadata.name": pod, "metadata.namespace": "shop"}
+            fields["metadata.labels['apps.kubernetes.io/pod-index']"] = str(index)
+            site.run(pod, "mkdir", "-p", f"{container['volumeMounts'][0]['mountPath']}/lost+found")
+            processes[pod] = site.start(pod, container["command"], variables_of(container, fields))
+        site.await_ready(processes)
+        site.assert_replicates(f"{names[pods[2]][0]}:9092")
+        probe = container["readinessProbe"]["httpGet"]
+        port = next(one["containerPort"] for one in container["ports"] if one["name"] == probe["port"])
+        url = f"http://10.0.0.1:{port}{probe['path']}"
+        site.run("client", "python", "-c", f"import urllib.request; urllib.request.urlopen({url!r})")
+
+
+def test_systemd_unit(tmp_path):
+    unit = configparser.ConfigParser()
+    unit.read(DEPLOY / "tautolog.service", "utf-8")
+    service = unit["Service"]
+    command = shlex.split(service["ExecStart"].replace("/opt/tautolog/bin/", "").replace("/etc/tautolog/", ""))
+    file = tmp_path / "server.properties"
+    with Site(tmp_path, {"host": []}) as site:
+        file.write_text("no.such.config=1\n", "utf-8")
+        assert str(site.start("host", command, {}).wait()) in service["RestartPreventExitStatus"].split()
+        file.write_text(f"log.dirs=/var/lib/{service['StateDirectory']}\n", "utf-8")
+        process = site.start("host", command, {})
+        site.await_ready({"host": process})
+        process.terminate()
+        assert process.wait() == 0
