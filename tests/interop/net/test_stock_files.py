@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import subprocess
 from contextlib import ExitStack
 
@@ -63,6 +64,10 @@ def test_three_nodes_found_one_cluster(tmp_path):
     with ExitStack() as stack:
         start(stack, nodes[1:])  # only the first start needs all of them
         assert "orders" in run(nodes[2], "topic", "list")
+        shutil.rmtree(nodes[0].data)
+        start(stack, nodes[:1])
+        run(nodes[1], "cluster", "voters", "add", "1")
+        run(nodes[1], "cluster", "health", "--wait", "60")
 
 
 @pytest.mark.slow
