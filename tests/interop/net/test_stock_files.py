@@ -44,7 +44,7 @@ def run(node, *arguments, text=None):
     return result.output
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_three_nodes_found_one_cluster(tmp_path):
     ports = free_ports(3)
     nodes = [
