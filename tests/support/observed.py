@@ -2,6 +2,7 @@
 
 import json
 import re
+from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
@@ -68,3 +69,7 @@ def ask(url, method, headers=None, **body):
     headers = {"Content-Type": "application/json", "X-Console-Token": token, **(headers or {})}
     status, text, _ = get(f"{base}api/{method}", headers, json.dumps(body).encode())
     return status, json.loads(text)
+
+
+def children(pid):
+    return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text("ascii").split()]

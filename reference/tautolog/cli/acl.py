@@ -178,17 +178,4 @@ def delete(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
 
 
 def _show(found: Iterable[Acl], *, as_json: bool) -> None:
-    columns = "principal", "permission", "operation", "resource", "pattern", "name", "host"
-    rows = sorted(
-        (
-            one.principal,
-            Permission(one.permission_type).title,
-            Operation(one.operation).title,
-            ResourceType(one.resource_type).title,
-            PatternType(one.pattern_type).title,
-            one.resource_name,
-            one.host,
-        )
-        for one in set(found)
-    )
-    printing.show(columns, rows, as_json=as_json)
+    printing.show(acls.COLUMNS, acls.rows(found), as_json=as_json)

@@ -17,7 +17,7 @@ from typing import Any, Final
 import attrs
 import click
 
-from tautolog.cli import option_types
+from tautolog.cli import option_types, schemas
 from tautolog.cli.addresses import parse_address
 from tautolog.cli.errors import Usage
 from tautolog.core.node import Address
@@ -47,8 +47,17 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
         help="Serve /metrics for Prometheus, /health and /ready. With --brokers, each broker takes the next port.",
     )
     @click.option("--console", metavar="HOST:PORT", help="Serve the web page of `tautolog console`.")
-    @click.option("--console-write", is_flag=True, help="Let the console redrive dead letters.")
+    @click.option(
+        "--console-write",
+        is_flag=True,
+        help="Let the console send records, create topics, change their configs, reset groups and redrive dead letters.",
+    )
     @click.option("--console-store", metavar="URL", help="Let the console show the workers of this store.")
+    @click.option(
+        "--schema-registry",
+        metavar="URL",
+        help="Let the console decode Avro, Protobuf and JSON Schema with this registry.",
+    )
     @click.option(
         "--console-config",
         "--command-config",  # the name in the messages of all clients
@@ -82,6 +91,7 @@ class Observing:
     console_write: bool
     console_store: str | None
     console_config: str | None
+    schema_registry: str | None
     _process: subprocess.Popen[bytes] | None = attrs.field(init=False, default=None)
     _metrics_of_brokers: list[str] = attrs.field(init=False, factory=list)
 
@@ -102,8 +112,11 @@ class Observing:
             self._metrics_of_brokers = _free("--metrics", first, brokers)
         if self.console:
             _free("--console", self.console, 1)
+            schemas.decoder_for(self.schema_registry or os.environ.get(schemas.VARIABLE))
         elif self.console_write or self.console_store or self.console_config:
             raise Usage("--console-write, --console-store and --console-config need --console HOST:PORT")
+        elif self.schema_registry:
+            raise Usage("--schema-registry needs --console HOST:PORT, because a broker does not decode records")
         if self.console_config:
             from tautolog.client import configs as client_config
 
@@ -162,9 +175,11 @@ class Observing:
         }
         command = [*TAUTOLOG, "console", *["--console-write"] * self.console_write]
         command += [f"{name}={value}" for name, value in options.items() if value]
+        # the address may have a password, and other users can read a command line
+        environment = os.environ | ({schemas.VARIABLE: self.schema_registry} if self.schema_registry else {})
         try:
             self._process = subprocess.Popen(  # noqa: S603  # this program
-                command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, start_new_session=True
+                command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, start_new_session=True
             )
         except OSError as error:
             logging.getLogger("tautolog").warning("the console cannot start: %s", error)

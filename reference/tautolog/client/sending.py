@@ -34,6 +34,8 @@ class Sender:
 
     def __init__(self, producer: KafkaProducer, cluster: Cluster, topic: str) -> None:
         self.done = self._sent = 0
+        self.last: Any = None
+        """The place of the last acknowledged record."""
         self._window_bytes = 0
         self._producer = producer
         self._cluster = cluster
@@ -96,7 +98,8 @@ class Sender:
         self._raise_failure()
         raise Failed(f"{self._cluster} did not acknowledge all records within {FLUSH_SECONDS:.0f} s. {HINT}")
 
-    def _acknowledged(self, _metadata: Any) -> None:
+    def _acknowledged(self, metadata: Any) -> None:
+        self.last = metadata
         self.done += 1
 
     def _failed(self, error: Exception) -> None:

@@ -9,22 +9,20 @@ from __future__ import annotations
 import json
 import logging
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from functools import partial
 from http import HTTPStatus
 from importlib.resources import files
-from typing import Any, Final
+from typing import Final
 from wsgiref.types import StartResponse, WSGIEnvironment
 
-from tautolog.client import positions, records, redriving
 from tautolog.client.cluster import Cluster
-from tautolog.client.dead_letter import DeadLetter
 from tautolog.client.errors import Failed, InvalidInput
-from tautolog.client.link import connect
 from tautolog.client.reading.overview import Overview, Row
-from tautolog.client.reading.search import Found, Query, Search, whole
-from tautolog.console import workers
+from tautolog.client.schemas.decoder import Decoder
+from tautolog.console import fields, records, settings, workers
 from tautolog.console.access import Access, Refused
+from tautolog.console.changes import CHANGES, MOST_BYTES
 from tautolog.console.watch import Watch
 
 _log = logging.getLogger("tautolog.console")
@@ -40,9 +38,8 @@ HEADERS: Final = (
     ("Cache-Control", "no-store"),
 )
 TYPES: Final = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
-MOST_BYTES: Final = 4 << 20
 MOST_JOBS: Final = 4
-"""The number of searches and redrives at the same time."""
+"""The number of requests at the same time that open connections to the cluster."""
 TREND: Final = 40
 """The number of points of a small chart in a table."""
 
@@ -50,20 +47,33 @@ TREND: Final = 40
 class Application:
     """Each path under `/api/` is a method that gets a JSON object and returns one. An error is `{"error": TEXT}`."""
 
-    def __init__(self, cluster: Cluster, watch: Watch, access: Access, store: str | None, *, write: bool) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        watch: Watch,
+        access: Access,
+        store: str | None,
+        *,
+        write: bool,
+        decoder: Decoder | None = None,
+    ) -> None:
         self._cluster = cluster
         self._watch = watch
         self._access = access
         self._store = store
         self._write = write
+        self._decoder = decoder
         self._jobs = threading.Semaphore(MOST_JOBS)
         self._files = {f"/{file.name}": file for file in (files("tautolog.console") / "page").iterdir()}
         self._files["/"] = self._files["/index.html"]
         self._methods: dict[str, Callable[[Row], Row]] = {
             "/api/state": self._state,
-            "/api/records": self._records,
-            "/api/redrive": self._redrive,
             "/api/workers": self._workers,
+            "/api/records": partial(self._job, partial(records.search, cluster, decoder)),
+            "/api/tail": partial(self._job, partial(records.tail, cluster, decoder)),
+            "/api/configs": partial(self._job, partial(settings.configs, cluster)),
+            "/api/acls": partial(self._job, partial(settings.acls, cluster)),
+            **{f"/api/{name}": partial(self._change, change) for name, change in CHANGES.items()},
         }
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
@@ -98,10 +108,11 @@ class Application:
         watch = self._watch
         watch.visited.set()
         latest = watch.latest
-        about = {"bootstrap": str(self._cluster), "write": self._write, "failure": watch.failure}
+        about: Row = {"bootstrap": str(self._cluster), "write": self._write, "failure": watch.failure}
+        about["registry"] = self._decoder and str(self._decoder.registry)
         if latest is None or latest.summary["time"] == asked.get("known"):
             return about
-        return about | {"reading": self._reading(latest, _text(asked, "topic"), _text(asked, "group"))}
+        return about | {"reading": self._reading(latest, fields.text(asked, "topic"), fields.text(asked, "group"))}
 
     def _reading(self, latest: Overview, topic: str, group: str) -> Row:
         history, summary = self._watch.history, latest.summary
@@ -114,41 +125,10 @@ class Application:
             "groups": [with_trend("group", row) for row in summary["groups"]],
             "rates": history("topic", topic) if topic else history("cluster", "rate"),
             "lags": history("group", group) if group else history("cluster", "lag"),
+            "gaps": latest.gaps,
             "partitions": latest.partitions.get(topic),
             "group": latest.groups.get(group),
         }
-
-    def _records(self, asked: Row) -> Row:
-        """One page of a search."""
-        start = positions.parse(_text(asked, "start") or "latest", "the start")
-        _number(abs(start.value), "the start")
-        left = None if asked.get("left") is None else {one[0]: (one[1], one[2]) for one in _rows(asked, "left", 3)}
-        partition = None if asked.get("partition") is None else _number(asked["partition"], "the partition")
-        key, text = _text(asked, "key").encode(), _text(asked, "text").encode()
-        with self._job(), connect(self._cluster) as link:
-            page = Search(link, Query(_text(asked, "topic"), start, partition, key, text, left)).page()
-        rest = [[index, *offsets] for index, offsets in page.left.items()]
-        return page._asdict() | {"records": list(map(_record, page.records)), "left": rest}
-
-    def _redrive(self, asked: Row) -> Row:
-        """Send the dead letters at these `places` back. They are read again, so the page cannot choose their content."""
-        if not self._write:
-            raise Refused(HTTPStatus.FORBIDDEN, "this console is read-only: start it with --console-write")
-        topic, places = _text(asked, "topic"), {(one[0], one[1]) for one in _rows(asked, "places", 2)}
-        _log.info("console: %s redrives %d dead letters of %r", asked["visitor"], len(places), topic)
-        with self._job(), connect(self._cluster) as link:
-            letters = [letter for found in whole(link, topic, places) if (letter := DeadLetter.of(found))]
-            if len(letters) < len(places):
-                raise Failed(f"{topic} has only {len(letters)} of these {len(places)} dead letters: nothing was sent")
-            for letter in letters:
-                if letter.problem:
-                    raise Failed(f"nothing was sent: {letter.problem}")
-            sources = redriving.Sources(link)
-            try:
-                checked = [sources.check(letter) for letter in letters]
-            except redriving.Refused as error:
-                raise Failed(f"nothing was sent: {error.message}") from None
-            return {"sent": redriving.send_back(self._cluster, checked)}
 
     def _workers(self, _asked: Row) -> Row:
         """The reports of the workers, or None without a store."""
@@ -156,20 +136,20 @@ class Application:
         groups = [row["group"] for row in latest.summary["groups"] if row["members"]] if latest else []
         return {"workers": None if self._store is None else workers.reports(self._store, groups)}
 
-    @contextmanager
-    def _job(self) -> Iterator[None]:
+    def _change(self, change: Callable[[Cluster, Row], Row], asked: Row) -> Row:
+        if not self._write:
+            raise Refused(HTTPStatus.FORBIDDEN, "this console is read-only: start it with --console-write")
+        answer = self._job(partial(change, self._cluster), asked)
+        self._watch.changed()
+        return answer
+
+    def _job(self, method: Callable[[Row], Row], asked: Row) -> Row:
         if not self._jobs.acquire(timeout=10):
             raise Refused(HTTPStatus.TOO_MANY_REQUESTS, "too many searches run: try again")
         try:
-            yield
+            return method(asked)
         finally:
             self._jobs.release()
-
-
-def _record(found: Found) -> Row:
-    letter = DeadLetter.of(found)
-    document: Row = json.loads(records.to_json(found)) if letter is None else letter.document()
-    return document | {"size": found.size, "cut": found.cut}
 
 
 def _body(environ: WSGIEnvironment) -> Row:
@@ -181,23 +161,3 @@ def _body(environ: WSGIEnvironment) -> Row:
     if not isinstance(found, dict):
         raise InvalidInput(f"send a JSON object of at most {MOST_BYTES} bytes")
     return found
-
-
-def _text(asked: Row, name: str) -> str:
-    value = asked.get(name) or ""
-    if not isinstance(value, str) or len(value) > 4000:
-        raise InvalidInput(f"{name} must be a text of at most 4000 characters")
-    return value.encode(errors="replace").decode()
-
-
-def _number(value: Any, name: str) -> int:
-    if type(value) is not int or not 0 <= value < 2**63:
-        raise InvalidInput(f"{name} must be a number from 0 to 2^63 - 1")
-    return value
-
-
-def _rows(asked: Row, name: str, length: int) -> list[list[int]]:
-    rows = asked.get(name)
-    if not isinstance(rows, list) or not all(isinstance(row, list) and len(row) == length for row in rows):
-        raise InvalidInput(f"{name} must be a list, with {length} numbers in each entry")
-    return [[_number(value, f"an entry of {name}") for value in row] for row in rows]

@@ -14,6 +14,7 @@ from typing import Final
 
 from tautolog.client.errors import ClientError
 from tautolog.client.reading.overview import Overview, Reader, total
+from tautolog.console import health
 
 _log = logging.getLogger("tautolog.console")
 
@@ -35,6 +36,7 @@ class Watch:
         self.latest: Overview | None = None
         self.failure: str | None = None
         self.visited = threading.Event()
+        self._changed = threading.Event()
         self._reader = reader
         self._history: dict[tuple[str, str], deque[Point]] = {}
 
@@ -42,9 +44,14 @@ class Watch:
         """The rate of a "topic", the lag of a "group", or the "rate" or the "lag" of the "cluster"."""
         return list(self._history.get((kind, name), ()))
 
+    def changed(self) -> None:
+        """Read soon, so that the page shows the effect of its change."""
+        self._changed.set()
+        self.visited.set()
+
     def read(self) -> None:
         """Read the cluster once. Raises `Failed`."""
-        latest = self._reader.read()
+        latest = self._reader.read(health.read)
         topics, groups = latest.summary["topics"], latest.summary["groups"]
         self._add(
             {
@@ -60,10 +67,10 @@ class Watch:
         """Read until the process ends."""
         pause = 0.0 if self.latest is None else 1.0
         while True:
-            time.sleep(pause)
-            if pause >= SECONDS:
+            if not self._changed.wait(pause) and pause >= SECONDS:
                 self.visited.wait(IDLE_SECONDS)
                 self.visited.clear()
+            self._changed.clear()
             began = time.thread_time()
             try:
                 self.read()

@@ -4,14 +4,26 @@ import pytest
 
 from support.observed import ATTACK, DEAD, commit, console_url, write
 from support.raw_client import RawClient
+from support.schema_registry import mock_registry
 from tautolog.core.records.record import Record
 
 
 @pytest.fixture(scope="session")
-def served(serve_session):
+def registry():
+    with mock_registry() as found:
+        yield found
+
+
+@pytest.fixture(scope="session")
+def served(serve_session, registry):
     settings = {f"{name}.num.partitions": "1" for name in ("offsets.topic", "transaction.state.log")}
     settings["log.retention.ms"] = "-1"  # the records have times in 1970
-    broker = serve_session(settings, arguments=("--metrics=127.0.0.1:0", "--console=127.0.0.1:0", "--console-write"))
+    settings |= {
+        "ssl.key.password": "s3cret",
+        "sasl.oauthbearer.jwks.endpoint.url": registry.url.replace("//", "//a:s3cret@"),
+    }
+    arguments = ("--metrics=127.0.0.1:0", "--console=127.0.0.1:0", "--console-write")
+    broker = serve_session(settings, arguments=(*arguments, f"--schema-registry={registry.url}"))
     attack = ATTACK.encode()
     with RawClient(broker.address) as client:
         for name in ("orders", "returned.dead", "returned"):

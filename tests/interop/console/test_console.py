@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 from rich.console import Console
 
-from support.observed import ATTACK, DEAD, ask, console_url, get, metrics_urls, scrape, write
+from support.observed import ATTACK, DEAD, ask, children, console_url, get, metrics_urls, scrape, write
 from support.raw_client import RawClient
 from support.served import wait_for
 from tautolog.cli import top
@@ -22,6 +22,7 @@ from tautolog.client.protocol import Api
 from tautolog.client.reading.overview import Reader
 from tautolog.console.access import Access
 from tautolog.console.application import Application
+from tautolog.console.changes import CHANGES
 from tautolog.console.watch import Watch
 from tautolog.core.records.record import Record, records
 from tautolog.web import WebServer
@@ -60,6 +61,12 @@ def test_console_of_a_secured_listener_needs_client_configs(tmp_path, more):
     assert "--console-config FILE with security.protocol=SASL_SSL" in result.output
 
 
+def test_registry_needs_a_console_and_a_valid_address(tmp_path):
+    for more, reason in (((), "needs --console"), (("--console=127.0.0.1:0",), "is not http")):
+        result = CliRunner().invoke(tautolog, ["serve", f"--data={tmp_path}", "--schema-registry=registry", *more])
+        assert (result.exit_code, reason in result.output) == (64, True)
+
+
 def test_large_values_are_cut_between_characters(url):
     (record,) = ask(url, "records", topic="orders", text="€")[1]["records"]
     assert (record["cut"], record["size"], set(record["value"])) == (True, 150_000, {"€"})
@@ -95,7 +102,7 @@ def test_redrive_does_not_believe_a_header(served, url):
         assert client.end_offset("returned") == before
 
 
-@pytest.mark.parametrize("method", ["state", "records", "redrive", "workers"])
+@pytest.mark.parametrize("method", ["state", "records", "tail", "configs", "acls", "workers", *CHANGES])
 @pytest.mark.parametrize(
     "headers",
     [
@@ -177,6 +184,16 @@ def test_console_has_only_the_permissions_of_its_login(serve, tmp_path, monkeypa
         assert "TOPIC_AUTHORIZATION_FAILED" in ask(url, "records", topic=topic)[1]["error"]
     status, answer = ask(url, "redrive", topic="dead", places=[[0, 0]])
     assert status == 502, answer
+    for method, body in (
+        ("send", {"topic": "dead", "record": {"value": "v"}}),
+        ("create-topic", {"topic": "new"}),
+        ("alter-topic", {"topic": "dead", "configs": {"retention.ms": "1"}}),
+        ("reset-group", {"group": "g", "topic": "dead", "to": "latest"}),
+        ("configs", {"topic": "dead"}),
+        ("acls", {}),
+    ):
+        status, answer = ask(url, method, **body)
+        assert (status, "refused" in answer["error"]) == (502, True), answer
     wait_for(
         lambda: [t["topic"] for t in ask(url, "state")[1].get("reading", {}).get("topics", ())] == ["dead", "returned"]
     )
@@ -185,10 +202,6 @@ def test_console_has_only_the_permissions_of_its_login(serve, tmp_path, monkeypa
     with pytest.raises(Failed):
         Reader(Cluster(broker.bootstrap, {})).read()
     assert set(threading.enumerate()) <= threads
-
-
-def children(pid):
-    return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text("ascii").split()]
 
 
 @pytest.mark.nightly
@@ -207,6 +220,17 @@ def test_broker_does_not_depend_on_its_console_and_the_console_ends_with_it(serv
     with RawClient(broker.address) as client:
         assert client.create("still") == 0
     assert broker.stop() == 0
+
+
+@pytest.mark.nightly
+def test_login_of_the_registry_needs_the_token_and_stays_secret(serve, registry):
+    address = registry.url.replace("//", "//ann:s3cret@")
+    broker = serve(arguments=("--console=127.0.0.1:0", f"--schema-registry={address}"))
+    url = console_url(broker)
+    assert ask(url.partition("#")[0], "state")[0] == 401
+    assert ask(url, "state")[1]["registry"] == registry.url
+    (console,) = children(broker.pid)
+    assert "s3cret" not in broker.log_text() + Path(f"/proc/{console}/cmdline").read_text("utf-8")
 
 
 @pytest.mark.nightly

@@ -1,13 +1,20 @@
 """The page of the console in a real browser. Each test also fails for any error in the browser."""
 
 import asyncio
+import json
+import os
+import signal
 from urllib.parse import quote
 
 import pytest
+from click.testing import CliRunner
 
 from support.browser import open_tab
-from support.observed import ATTACK, console_url, write
+from support.observed import ATTACK, ask, children, commit, console_url, write
 from support.raw_client import RawClient
+from support.schema_registry import ORDER, TEA
+from support.served import wait_for
+from tautolog.cli.main import tautolog
 from tautolog.core.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from tautolog.core.records.record import Record
 from tautolog.worker.store import WorkerStatus, open_store
@@ -36,6 +43,11 @@ def test_each_view_shows_hostile_data_as_text(tab, url):
         ("groups", "classic"),
         ("dead-letters", "returned.dead"),
         ("workers", "--store"),
+        ("quorum", "Voters 1"),
+        ("acls", "has no authorizer"),
+        ("configs?name=orders", "cleanup.policy"),
+        ("broker?name=1", "log.retention.ms"),
+        ("tail?name=orders", "6 received"),
         ("records?name=orders", "6 records found"),
     ):
         tab.visit(f"{url}#{view}", text)
@@ -59,6 +71,126 @@ def test_keyboard_alone_searches_and_redrives(tab, url):
     tab.shows("This writes to returned")
     tab.press("Tab", "Enter")
     tab.shows("Redrove 1 message to returned")
+
+
+def click(tab, text):
+    """Press the last button with this text or label. A dialog comes last."""
+    named = f"(one) => [one.textContent, one.ariaLabel].includes({json.dumps(text)})"
+    tab.run(f"[...document.querySelectorAll('button')].findLast({named}).click()")
+
+
+def fill(tab, **values):
+    for name, value in values.items():
+        tab.run(f"""{{
+            const field = document.querySelector('dialog [name={name}]:enabled');
+            field.value = {json.dumps(value)};
+            for (const kind of ['input', 'change']) field.dispatchEvent(new Event(kind, {{bubbles: true}}));
+        }}""")
+
+
+@pytest.mark.slow
+def test_topic_is_created_changed_written_and_followed(tab, url):
+    tab.visit(f"{url}#topics", "Create topic")
+    click(tab, "Create topic")
+    fill(tab, topic="by-page", partitions="2", configs="retention.ms")
+    click(tab, "Create")
+    tab.shows("is not NAME=VALUE")
+    fill(tab, configs="retention.ms = 3d\n")
+    click(tab, "Create")
+    tab.shows("Partitions 2")
+    tab.visit(f"{url}#configs?name=by-page", "3 days")
+    click(tab, "Change retention.ms")
+    tab.shows("can delete records")
+    fill(tab, value="2h")
+    tab.press("Enter")
+    tab.shows("2 hours")
+    click(tab, "Change retention.ms")
+    click(tab, "Use the default")
+    wait_for(lambda: "2 hours" not in tab.run("document.body.innerText"))
+    tab.visit(f"{url}#tail?name=by-page", "Waiting for records")
+    click(tab, "Send record")
+    fill(tab, key="k1", value=ATTACK, partition="1", headers="trace=abc")
+    click(tab, "Send")
+    tab.shows("Sent to partition 1 at offset 0")
+    fill(tab, kind="base64", value="/wA=")
+    click(tab, "Send")
+    tab.shows("Sent to partition 1 at offset 1")
+    click(tab, "Close")
+    tab.shows("2 received")
+    values = tab.run("[...document.querySelectorAll('summary > :last-child')].map((one) => one.textContent)")
+    assert values == ["hex ff 00", ATTACK]
+
+
+@pytest.mark.nightly
+def test_reset_needs_a_preview_of_the_same_values(tab, served, url):
+    def committed():
+        return ask(url, "reset-group", group="by-page", topic="orders", to="0", dry_run=True)[1]["offsets"][0]["before"]
+
+    with RawClient(served.address) as client:
+        commit(client, "by-page", "orders", {0: 4})
+    tab.visit(f"{url}#group?name=by-page", "Offsets 1")
+    click(tab, "Reset offsets")
+    click(tab, "Preview")
+    tab.shows("reads 4 again")
+    fill(tab, to="offset", offset="5")
+    click(tab, "Preview")
+    tab.shows("skips 1")
+    assert committed() == 4
+    click(tab, "Reset")
+    tab.shows("was reset in 1 partition")
+    assert committed() == 5
+
+
+@pytest.mark.nightly
+def test_tail_pauses_and_shows_decoded_values(tab, served, url, registry):
+    prefix = registry.add(ORDER)
+    with RawClient(served.address) as client:
+        client.create("followed")
+        tab.visit(f"{url}#tail?name=followed", "Waiting for records")
+        write(client, "followed", [Record(0, 5, None, prefix + b"\x0e", [])])
+        tab.shows("cannot be decoded")
+        click(tab, "Pause")
+        write(client, "followed", [Record(0, 6, None, prefix + TEA, [])])
+    tab.shows("Paused. 1 received")
+    click(tab, "Resume")
+    tab.shows('{"id": 7, "item": "tea"}')
+    tab.run("document.querySelectorAll('details').forEach((one) => { one.open = true; })")
+    tab.shows(f"Avro, id {int.from_bytes(prefix)}")
+    tab.shows("It does not fit schema")
+
+
+@pytest.mark.nightly
+def test_page_of_another_site_changes_nothing(tab, served, url, registry):
+    tab.visit(f"{registry.url}/another/page", "error_code")
+    tab.run(f"""Promise.allSettled(["cors", "no-cors"].map((mode) => fetch("{url}api/create-topic", {{
+        mode, method: "POST", headers: {{"Content-Type": "application/json"}}, body: '{{"topic": "by-another-site"}}'
+    }})))""")
+    with RawClient(served.address) as client:
+        assert client.create("by-another-site") == 0
+    tab.visit("about:blank", "")
+    assert "api/create-topic" in str(tab.errors)
+    tab.errors.clear()
+
+
+@pytest.mark.nightly
+def test_acls_quorum_and_problems_of_a_read_only_cluster(tab, serve):
+    settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+    cluster = serve(settings | {"super.users": "User:ANONYMOUS"}, arguments=("--brokers=3", "--console=127.0.0.1:0"))
+    url = console_url(cluster)
+    for line in (["topic", "create", "t"], ["acl", "add", "ann", "--operation", "read", "--group", ATTACK[:-4]]):
+        assert CliRunner().invoke(tautolog, [*line, "--bootstrap", cluster.bootstrap]).exit_code == 0
+    tab.visit(f"{url}#acls", "User:ann\tAllow\tRead\tGroup\tLiteral\t<img")
+    tab.visit(f"{url}#topics", "Read-only")
+    tab.shows("Create topic")
+    assert tab.run("document.querySelector('.heading button').disabled")
+    tab.press("6")
+    tab.shows("3 of 3")
+    os.kill(children(cluster.pid)[2], signal.SIGKILL)
+    for text in ("2 of 3", "does not count", "no spare voter"):
+        tab.shows(text)
+    tab.press("1")
+    tab.shows("tautolog cluster drain 3")
+    tab.visit("about:blank", "")
 
 
 @pytest.mark.nightly

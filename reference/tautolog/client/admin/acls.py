@@ -6,8 +6,10 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
 from tautolog.client.link import ask_any
 from tautolog.client.protocol import Api
+from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import api_keys
 from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
 from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
@@ -16,11 +18,36 @@ from tautolog.core.metadata.acls import (
     ANY,
     Acl,
     Filter,
+    Operation,
+    PatternType,
+    Permission,
+    ResourceType,
 )
 
 DESCRIBE_ACLS: Final = Api(api_keys.DESCRIBE_ACLS, 1, 3)
 CREATE_ACLS: Final = Api(api_keys.CREATE_ACLS, 1, 3)
 DELETE_ACLS: Final = Api(api_keys.DELETE_ACLS, 1, 3)
+COLUMNS: Final = "principal", "permission", "operation", "resource", "pattern", "name", "host"
+
+
+class NoAuthorizer(Failed):
+    """The cluster has no ACLs, and allows everything."""
+
+
+def rows(found: Iterable[Acl]) -> list[tuple[str, ...]]:
+    """Return the `COLUMNS` of each ACL in Kafka's words, sorted."""
+    return sorted(
+        (
+            one.principal,
+            Permission(one.permission_type).title,
+            Operation(one.operation).title,
+            ResourceType(one.resource_type).title,
+            PatternType(one.pattern_type).title,
+            one.resource_name,
+            one.host,
+        )
+        for one in set(found)
+    )
 
 
 def create(cluster: Cluster, acls: Iterable[Acl]) -> None:
@@ -32,6 +59,8 @@ def create(cluster: Cluster, acls: Iterable[Acl]) -> None:
 def matching(cluster: Cluster, filters: Sequence[Filter]) -> list[Acl]:
     """Return the ACLs that match one of the filters. All are read, because a request has only one filter."""
     answer = ask_any(cluster, DESCRIBE_ACLS, DescribeAclsRequest(ANY, None, ANY, None, None, ANY, ANY))
+    if answer.error_code == ErrorCode.SECURITY_DISABLED:
+        raise NoAuthorizer(cluster.refusal("the list of ACLs", answer.error_code, answer.error_message))
     cluster.check("the list of ACLs", answer)
     acls = [_read(resource, entry) for resource in answer.resources for entry in resource.acls]
     return [one for one in acls if any(wanted.matches(one) for wanted in filters)]

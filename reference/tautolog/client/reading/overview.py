@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection, HTTPException
 from typing import Any, Final, TypeVar
@@ -34,11 +34,15 @@ CLIENT_METRICS: Final = ("requests", "bytes_in", "bytes_out")
 
 @attrs.frozen
 class Overview:
-    """One reading, as JSON data. `summary` has the brokers, topics, groups and clients. The other two have details, by name."""
+    """One reading, as JSON data. `summary` has the brokers, topics, groups and clients. The next two have details, by name.
+
+    `gaps` are those problems in the summary that are about the reading, and not about the cluster.
+    """
 
     summary: Row
     partitions: dict[str, list[Row]]
     groups: dict[str, Row]
+    gaps: list[str]
 
 
 class Rates:
@@ -70,11 +74,14 @@ class Reader:
         self._link: Link | None = None
         self._written, self._committed, self._requested = Rates(), Rates(), Rates()
 
-    def read(self) -> Overview:
-        """Read the cluster. Raises `Failed` if no broker answers. The next call then connects again."""
+    def read(self, more: Callable[[Link, View], Row] | None = None) -> Overview:
+        """Read the cluster, and add the result of `more` to the summary.
+
+        Raises `Failed` if no broker answers. The next call then connects again.
+        """
         try:
             self._link = self._link or self._stack.enter_context(connect(self._cluster))
-            return self._read(self._link)
+            return self._read(self._link, more)
         except Exception:
             self.close()
             raise
@@ -84,8 +91,9 @@ class Reader:
         self._link = None
         self._stack.close()
 
-    def _read(self, link: Link) -> Overview:
+    def _read(self, link: Link, more: Callable[[Link, View], Row] | None) -> Overview:
         view = partitions.look(link)
+        added = {} if more is None else more(link, view)
         up = [node_id for node_id, broker in view.brokers.items() if broker is not None]
         listed, error = groups.listed(link, up)
         found = [groups.read(link, group) for group in listed]
@@ -114,19 +122,17 @@ class Reader:
             row["rate"] = total(
                 rate for topic_partition, rate in writing.items() if leaders[topic_partition] == row["broker"]
             )
-        problems = _problems(view, brokers)
-        if error:
-            problems.append("some groups may be missing, because a broker did not list them")
+        gaps = ["some groups may be missing, because a broker did not list them"] if error else []
         summary = {
             "time": round(1000 * time.time()),
             "cluster_id": view.cluster_id,
             "brokers": brokers,
             "topics": [_topic(name, rows) for name, rows in by_topic.items()],
             "groups": [_group(document) for document in documents.values()],
-            "clients": self._clients(documents.values(), problems),
-            "problems": problems,
+            "clients": self._clients(documents.values(), gaps),
+            "problems": _problems(view, brokers) + gaps,
         }
-        return Overview(summary, by_topic, documents)
+        return Overview(summary | added, by_topic, documents, gaps)
 
     def _clients(self, documents: Iterable[Row], problems: list[str]) -> list[Row]:
         """The rates of each client id, the busiest first. `rate` counts the records that it commits as a member of groups."""

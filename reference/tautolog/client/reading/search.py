@@ -11,7 +11,7 @@ import contextlib
 import math
 import time
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 import attrs
@@ -22,6 +22,8 @@ from tautolog.client.link import Link
 from tautolog.client.positions import Position
 from tautolog.client.protocol import EARLIEST, FETCH_BY_NAME, LATEST
 from tautolog.client.reading import partitions
+from tautolog.client.schemas.decoder import Decoded, Decoder
+from tautolog.client.schemas.registry import RegistryFailed, Undecodable
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from tautolog.core.records.batch import Batch
@@ -41,7 +43,10 @@ Ranges = dict[int, tuple[int, int]]
 
 
 class Query(NamedTuple):
-    """A search. A record matches if its key contains `key` and its value contains `text`. `left` comes from the last page."""
+    """A search. A record matches if its key contains `key` and its value contains `text`. `left` comes from the last page.
+
+    With `after`, each partition begins at its offset there.
+    """
 
     topic: str
     start: Position = Position("latest")
@@ -49,6 +54,18 @@ class Query(NamedTuple):
     key: bytes = b""
     text: bytes = b""
     left: Ranges | None = None
+    after: dict[int, int] | None = None
+
+
+class Decoding(NamedTuple):
+    """A key or a value that names a schema: its JSON in `text`, or an `error`. `registry_failed` says that the record is not to blame."""
+
+    text: str = ""
+    cut: bool = False
+    schema: int | str | None = None
+    format: str | None = None
+    error: str | None = None
+    registry_failed: bool = False
 
 
 class Found(NamedTuple):
@@ -63,6 +80,8 @@ class Found(NamedTuple):
     headers: list[tuple[str, bytes | None]]
     size: int
     cut: bool
+    decoded: tuple[tuple[str, Decoding], ...] = ()
+    """For "key" and "value", if they name a schema."""
 
 
 class Page(NamedTuple):
@@ -97,9 +116,14 @@ class _Scan:
 
 
 class Search:
-    """The search for one page. Raises `Failed` if the topic cannot be read."""
+    """The search for one page. Raises `Failed` if the topic cannot be read.
 
-    def __init__(self, link: Link, query: Query) -> None:
+    With a `decoder`, a query also matches the JSON of a key or a value. `ends` has the end offset of each partition that answered.
+    """
+
+    def __init__(self, link: Link, query: Query, decoder: Decoder | None = None) -> None:
+        self.ends: dict[int, int] = {}
+        self._decoder = decoder
         self._link = link
         self._query = query
         self._backward = query.start.kind == "latest"
@@ -146,13 +170,15 @@ class Search:
             if partition not in starts or partition not in ends or partition not in at_time:
                 self._problems[f"partition {index} is left out, because its leader does not answer"] = None
                 continue
-            end = ends[partition]
+            end = self.ends[index] = ends[partition]
             first = {
                 "offset": value,
                 "tail": end - value,
                 "time": end if at_time[partition] < 0 else at_time[partition],
             }
             low, high = (first.get(kind, 0), end) if query.left is None else query.left.get(index, (0, 0))
+            if query.after is not None and query.after.get(index, 0) <= end:  # or the topic was created again
+                low = max(low, query.after.get(index, 0))
             low, high = max(low, starts[partition]), min(high, end)
             if low < high:
                 scans[index] = _Scan(index, leader, low, high)
@@ -185,14 +211,13 @@ class Search:
 
     def _read(self, scan: _Scan, data: PartitionData) -> None:
         """Collect the matches from `position` on."""
-        key, text = self._query.key, self._query.text
         for batch, visible in _batches(data):
             try:
                 for record in batch_records(data.records or b"", batch) if visible else ():
                     if not scan.position <= record.offset < scan.high:
                         continue
-                    if key in (record.key or b"") and text in (record.value or b""):
-                        scan.matches.append(_found(self._query.topic, scan.index, record))
+                    if found := self._match(scan.index, record):
+                        scan.matches.append(found)
                         if not self._backward and len(scan.matches) > PAGE:
                             scan.position = record.offset + 1
                             return
@@ -202,6 +227,26 @@ class Search:
             scan.position = max(scan.position, min(batch.next_offset, scan.high))
             if scan.position >= scan.high:
                 return
+
+    def _match(self, index: int, record: Record) -> Found | None:
+        decoded = []
+        for part, wanted, data in (("key", self._query.key, record.key), ("value", self._query.text, record.value)):
+            one = None if self._decoder is None else self._decode(getattr(self._decoder, part), data, record)
+            if wanted not in (data or b"") and (one is None or wanted not in one.text.encode()):
+                return None
+            if one is not None:
+                decoded.append((part, one._replace(text=one.text[:SHOWN_BYTES], cut=len(one.text) > SHOWN_BYTES)))
+        return _found(self._query.topic, index, record)._replace(decoded=tuple(decoded))
+
+    def _decode(self, decode: Callable[..., Decoded | None], data: bytes | None, record: Record) -> Decoding | None:
+        try:
+            found = decode(data, record.headers)
+        except Undecodable as error:
+            return Decoding(error=error.message)
+        except RegistryFailed as error:
+            self._problems[f"some records are not decoded, and a filter may miss them: {error.message}"] = None
+            return Decoding(error=error.message, registry_failed=True)
+        return found and Decoding(found.json, schema=found.schema_id, format=found.format)
 
     def _merge(self, scan: _Scan) -> None:
         """Add the matches to the page. A match that does not fit is left for the next page, with all that follows it."""

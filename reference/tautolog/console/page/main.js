@@ -14,6 +14,7 @@ function navigate() {
     keepToken(location.hash.slice("#token=".length));
     history.replaceState(null, "", "#cluster");
   }
+  document.querySelector("dialog")?.close();
   const [name, search] = location.hash.slice(1).split("?");
   const query = { name: "", ...Object.fromEntries(new URLSearchParams(search)) };
   const [section, build] = VIEWS.get(name) ?? VIEWS.get("cluster");
@@ -46,9 +47,15 @@ function show(view, state) {
   }
   const { reading } = view;
   if (!reading) patch(main, [h("p.empty", "Waiting for the cluster…")]);
-  const found = state.failure ? [state.failure, ...(reading ? [`these numbers are from ${clock(reading.time)}`] : [])] : (reading?.problems ?? []);
-  patch(problems, found.map((text) => h("span", `${sentence(text)} `)));
-  const health = state.failure || !reading ? badge("Not connected", "bad") : found.length ? badge("Problems", "warn") : badge("Healthy", "good");
+  const fresh = state.failure ? null : reading;
+  const ofSeverity = (wanted) => (fresh?.health ?? []).filter(({ severity }) => severity === wanted).map(({ text }) => text);
+  const errors = ofSeverity("error");
+  const found = state.failure ? [state.failure, ...(reading ? [`these numbers are from ${clock(reading.time)}`] : [])] : (reading?.gaps ?? []);
+  const named = main.querySelector(".health") ? [] : errors.slice(0, 2); // the view of the cluster has them all
+  const more = h("a", { href: "#cluster" }, errors.length > named.length ? `All ${errors.length} problems` : "What to do");
+  patch(problems, [...[...found, ...named].map((text) => h("span", `${sentence(text)} `)), ...(named.length ? [more] : [])]);
+  const health = !fresh ? badge("Not connected", "bad") : errors.length || found.length ? badge("Problems", "warn")
+    : ofSeverity("unknown").length ? badge("Partly checked") : badge("Healthy", "good");
   patch(status, state.write === false ? [badge("Read-only"), health] : [health]);
 }
 

@@ -1,6 +1,8 @@
 // The parts of a view: elements, numbers, tables and charts. Data becomes text nodes, and never HTML.
 // A part that changes has a method `update(reading)`. It keeps the focus, the filter and the selected text.
 
+import { ask } from "./api.js";
+
 const SVG = new Set(["svg", "path", "line", "text", "circle"]);
 const PAGE = 50;
 
@@ -73,7 +75,7 @@ export function table(title, columns, read, { order = null, size = PAGE, empty =
   const [back, next] = [h("button", { onclick: () => turn(page - 1) }, "Previous"), h("button", { onclick: () => turn(page + 1) }, "Next")];
   const pager = h("div.bar.last", range, back, next);
   const sort = ({ field, kind }) => { [order, sign] = [field, order === field ? -sign : kind ? -1 : 1]; turn(0); };
-  const heads = columns.map((one) => h(`th${one.kind}`, { scope: "col" }, one.field === "trend" ? one.title : h("button", { onclick: () => sort(one) }, one.title)));
+  const heads = columns.map((one) => h(`th${one.kind}`, { scope: "col" }, !one.field || one.field === "trend" ? one.title : h("button", { onclick: () => sort(one) }, one.title)));
   const searched = columns.filter((one) => !one.kind && one.field !== "trend");
 
   function draw() {
@@ -85,7 +87,7 @@ export function table(title, columns, read, { order = null, size = PAGE, empty =
     const focused = body.contains(document.activeElement) && document.activeElement.href;
     patch(body, rows.slice(first, end).map((row) => h("tr", columns.map((one) => cell(one, row)))));
     if (focused && document.activeElement.href !== focused) [...body.querySelectorAll("a")].find((a) => a.href === focused)?.focus({ preventScroll: true });
-    heads.forEach((head, index) => { head.ariaSort = columns[index].field !== order ? null : sign > 0 ? "ascending" : "descending"; });
+    heads.forEach((head, index) => { head.ariaSort = !order || columns[index].field !== order ? null : sign > 0 ? "ascending" : "descending"; });
     total.textContent = number(all.length);
     range.textContent = `${number(first + 1)}–${number(end)} of ${number(rows.length)}`;
     nothing.textContent = all.length ? "Nothing matches the filter." : empty;
@@ -96,6 +98,25 @@ export function table(title, columns, read, { order = null, size = PAGE, empty =
   const drawn = h("div.scroll", h("table", { "aria-label": title }, h("thead", h("tr", heads)), body));
   const node = h("section.card", h("div.bar", h("h2", `${title} `, total), filter), drawn, nothing, pager);
   return live(node, (reading) => { all = read(reading); draw(); });
+}
+
+/** A table whose rows come from their own request, after each reading. `rowsOf(answer)` gives the rows, or a text in their place. */
+export function requested(method, body, rowsOf, title, columns, options) {
+  let [rows, wanted] = [[], 0];
+  const [notice, list] = [h("p.card.empty", "Loading…"), table(title, columns, () => rows, options)];
+  list.hidden = true;
+  live(notice, async () => {
+    if (wanted++) return; // one request at a time: a slow cluster must not collect them
+    const found = await ask(method, body).then(rowsOf, (error) => error.message);
+    const again = wanted > 1 && notice.isConnected;
+    wanted = 0;
+    if (again) notice.update();
+    [notice.hidden, list.hidden] = [Array.isArray(found), !Array.isArray(found)];
+    if (notice.hidden) rows = found;
+    else notice.textContent = found;
+    list.update();
+  });
+  return [notice, list];
 }
 
 function cell({ kind, field, show }, row) {

@@ -4,6 +4,7 @@ import { ask, sentence } from "./api.js";
 import { address, badge, bytes, count, h, link, number } from "./parts.js";
 
 const TOKENS = /"(?:[^"\\]|\\.)*"(?:\s*:)?|\{\s*\}|\[\s*\]|[{}[\],]|[^\s{}[\],]+/g;
+const FORMATS = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
 const DEEPEST = 24;
 const PAGES_AT_ONCE = 10; // a search without a result asks the user before it reads more
 
@@ -50,27 +51,38 @@ function moment(ms) {
 
 const linkTo = ({ topic, partition, offset }) => link("records", { name: topic, partition, from: "offset", at: offset }, `${topic}:${partition}:${offset}`);
 
+/** The JSON of a key or a value that the console has decoded, or else its bytes. */
+const content = (record, part) => record.decoded[part]?.text || record[part];
+
+function schemaRow([part, { schema, format, error }]) {
+  return [`Schema of the ${part}`, error ? h("span.warn", sentence(error)) : `${FORMATS[format]}, id ${schema}`];
+}
+
 function details(record, redriveButton) {
-  const { value, source } = record;
+  const [{ source }, value] = [record, content(record, "value")];
+  const cut = record.cut || Object.values(record.decoded).some((one) => one.cut);
   const headers = (Array.isArray(record.headers) ? record.headers : Object.entries(record.headers)).filter(([name]) => !(source && name.startsWith("__dlq.errors.")));
   const rows = [
     ["Record", linkTo(record)],
-    ["Key", h("code", inline(record.key))],
-    ["Size", [bytes(record.size), " ", record.cut && badge("only a part is shown", "warn")]],
+    ["Key", h("code", inline(content(record, "key")))],
+    ["Size", [bytes(record.size), " ", cut && badge("only a part is shown", "warn")]],
+    ...Object.entries(record.decoded).map(schemaRow),
     ...(source ? [["Source", linkTo(source)], ["Group", link("group", { name: record.group })], ["Attempts", number(record.attempts)], ["Reason", record.reason]] : []),
     ...(record.omitted ? [["Stub", `without ${record.omitted}: a redrive reads the message from its source`]] : []),
     ...headers.map(([name, data]) => [h("code", name), h("code", inline(data))]),
   ];
   const copy = ({ target }) => navigator.clipboard.writeText(value.base64 ?? value).then(() => "Copied", () => "Not allowed").then((result) => { target.textContent = result; });
-  const actions = [source && redriveButton("Redrive", () => [record]), !!value && navigator.clipboard && h("button", { onclick: copy }, value.base64 ? "Copy as Base64" : "Copy value")];
+  const actions = [source && redriveButton?.("Redrive", () => [record]), !!value && navigator.clipboard && h("button", { onclick: copy }, value.base64 ? "Copy as Base64" : "Copy value")];
   return h("div.record",
     h("pre", !value ? inline(value) : isText(value) ? pretty(value) : dump(raw(value))),
-    h("div", h("dl", rows.map(([name, content]) => [h("dt", name), h("dd", content)])), h("div.actions", actions)));
+    h("div", h("dl", rows.map(([name, shown]) => [h("dt", name), h("dd", shown)])), h("div.actions", actions)));
 }
 
-function row(record, redriveButton) {
-  record.preview = h("span.mono", record.source && h("span.bad", `${record.reason.slice(0, 80) || "dead letter"} `), inline(record.value, 200));
-  const cells = [h("span.mono.dim", moment(record.timestamp)), h("span.number", record.partition), h("span.number", record.offset), h("span.mono", inline(record.key, 100))];
+export function row(record, redriveButton) {
+  const { error, registry_failed } = record.decoded.value ?? {};
+  const mark = error && [registry_failed ? badge("registry failed", "warn") : badge("cannot be decoded", "bad"), " "];
+  record.preview = h("span.mono", record.source && h("span.bad", `${record.reason.slice(0, 80) || "dead letter"} `), mark, inline(content(record, "value"), 200));
+  const cells = [h("span.mono.dim", moment(record.timestamp)), h("span.number", record.partition), h("span.number", record.offset), h("span.mono", inline(content(record, "key"), 100))];
   const node = h("details", h("summary.columns", cells, record.preview));
   node.addEventListener("toggle", () => node.append(details(record, redriveButton)), { once: true });
   return node;
@@ -88,16 +100,23 @@ function confirmed(letters) {
   return new Promise((resolve) => { dialog.onclose = () => { dialog.remove(); resolve(dialog.returnValue === "yes"); }; });
 }
 
+const field = (query, title, name, more) => h("label", title, h("input", { name, value: query[name], autocomplete: "off", ...more }));
+
+export const filters = (query) => [
+  field(query, "Key contains", "key", { type: "search" }), field(query, "Value contains", "text", { type: "search" }),
+  field(query, "Partition", "partition", { type: "number", min: 0, placeholder: "all" }),
+];
+
+export const titles = () => h("div.columns.titles", h("span", "Local time"), h("span.number", "Partition"), h("span.number", "Offset"), h("span", "Key"), h("span", "Value"));
+
 function searchForm(query, submit) {
-  const field = (title, name, more) => h("label", title, h("input", { name, value: query[name], autocomplete: "off", ...more }));
   const starts = { latest: "Newest first", earliest: "Oldest first", time: "From a time", offset: "From an offset" };
   const from = h("select", { name: "from" }, Object.entries(starts).map(([value, title]) => h("option", { value, selected: value === query.from }, title)));
-  const extra = { offset: field("Offset", "at", { type: "number", min: 0, required: true }), time: field("Local time", "time", { type: "datetime-local", step: 1, required: true }) };
+  const extra = { offset: field(query, "Offset", "at", { type: "number", min: 0, required: true }), time: field(query, "Local time", "time", { type: "datetime-local", step: 1, required: true }) };
   from.onchange = () => Object.entries(extra).forEach(([name, label]) => { label.hidden = label.control.disabled = name !== from.value; });
   from.onchange();
   return h("form.card.fields", { role: "search", onsubmit: (event) => { event.preventDefault(); submit(); } },
-    field("Key contains", "key", { type: "search" }), field("Value contains", "text", { type: "search" }),
-    field("Partition", "partition", { type: "number", min: 0, placeholder: "all" }), h("label", "Start", from), Object.values(extra), h("button.primary", "Search"));
+    filters(query), h("label", "Start", from), Object.values(extra), h("button.primary", "Search"));
 }
 
 export function browser(view, query, write) {
@@ -154,6 +173,5 @@ export function browser(view, query, write) {
   }
 
   start();
-  const titles = h("div.columns.titles", h("span", "Local time"), h("span.number", "Partition"), h("span.number", "Offset"), h("span", "Key"), h("span", "Value"));
-  return [form, h("section.card", h("div.bar", h("h2", "Records"), all), notice, h("div.scroll", titles, list), h("div.bar.last", progress, more))];
+  return [form, h("section.card", h("div.bar", h("h2", "Records"), all), notice, h("div.scroll", titles(), list), h("div.bar.last", progress, more))];
 }

@@ -1,15 +1,19 @@
 // The views of the page. Each gets the query of its address and the state of the console, and returns its parts.
 
-import { ask } from "./api.js";
-import { address, amount, badge, bytes, chart, facts, h, link, live, number, sum, table, text, trend } from "./parts.js";
+import { sentence } from "./api.js";
+import { action, createTopic, resetGroup, sendRecord } from "./changes.js";
+import { address, amount, badge, bytes, chart, facts, h, link, live, number, patch, requested, sum, table, text, trend } from "./parts.js";
 import { browser } from "./records.js";
+import { acls, configs } from "./settings.js";
+import { tail } from "./tail.js";
 
 const DEAD_LETTERS = /(^|[._-])(dead|dlq|dlt|deadletters?)($|[._-])/i;
-const TONES = { controller: "accent", up: "good", down: "bad", stable: "good", empty: "dim", dead: "dim", "in sync": "good", offline: "bad" };
+const TONES = { controller: "accent", up: "good", down: "bad", stable: "good", empty: "dim", dead: "dim", "in sync": "good", offline: "bad", leader: "accent", following: "good", silent: "bad", "new disk": "bad" };
 const state = (name) => badge(name || "unknown", TONES[name.toLowerCase()] ?? "warn");
 const health = (offline, unhealthy) => (offline ? "offline" : unhealthy ? "under-replicated" : "in sync");
 const internal = (row) => row.topic.startsWith("__");
 const title = (section, parent, name) => h("h1", h("a", { href: `#${section}` }, parent), h("span.dim", " / "), name);
+const heading = (name, button) => h("div.heading", name, button);
 const perSecond = (value) => (value == null ? "–" : `${bytes(value)}/s`);
 
 const TOPIC = text("Topic", "topic", (name) => link("topic", { name }));
@@ -21,12 +25,22 @@ const GROUPS = [GROUP, STATE, text("Type", "type"), text("Topics", "topics", (na
 const NO_TOPICS = "There are no topics, or the console may not see them.";
 const NO_GROUPS = "There are no groups, or the console may not see them.";
 
+/** What `tautolog cluster health` prints. A command in an advice is set as code. */
+function problems() {
+  const [tones, list] = [{ error: "bad", warning: "warn" }, h("div")];
+  const advice = (words) => words.split(/(tautolog cluster(?: (?:voters|add|remove|drain|moves|balance|config|ID|\d+|--[a-z-]+)\b)*)/).map((part, index) => (index % 2 ? h("code", part) : index ? part : part.replace(/^./, (sign) => sign.toUpperCase())));
+  const entry = (one) => h("div.problem", h("div", badge(one.severity, tones[one.severity])), h("div", h("div", sentence(one.text)), h("div.dim", advice(one.advice))));
+  const node = h("section.card.health", h("div.bar", h("h2", "Problems")), list);
+  return live(node, (r) => { node.hidden = !r.health.length; patch(list, r.health.map(entry)); });
+}
+
 function cluster() {
   const warning = (value, tone) => h(value ? `span.${tone}` : "span", number(value ?? 0));
-  const brokers = [text("Broker", "broker"), STATE, text("Address", "address"), text("Rack", "rack"), amount("Leads", "leads"), amount("Replicas", "replicas"), amount("In sync", "in_sync"), SIZE, RATE];
+  const brokers = [text("Broker", "broker", (name, row) => (row.address ? link("broker", { name }, String(name)) : name)), STATE, text("Address", "address"), text("Rack", "rack"), amount("Leads", "leads"), amount("Replicas", "replicas"), amount("In sync", "in_sync"), SIZE, RATE];
   const clients = [text("Client", "client", (name) => name || "(no name)"), amount("Requests/s", "requests"), amount("Sends", "bytes_in", perSecond), amount("Receives", "bytes_out", perSecond), amount("Committed records/s", "rate")];
   return [
     h("h1", "Cluster"),
+    problems(),
     facts((r) => ({
       "Brokers up": `${r.brokers.filter((row) => row.address).length} of ${r.brokers.filter((row) => row.address || row.state === "down").length}`,
       Topics: number(r.topics.length),
@@ -44,15 +58,50 @@ function cluster() {
   ];
 }
 
-function topics() {
-  const columns = [TOPIC, STATE, amount("Partitions", "partitions"), amount("Replicas", "replicas"), RECORDS, SIZE, RATE, RATES];
-  const read = (r) => r.topics.map((row) => ({ ...row, state: health(row.offline, row.unhealthy) })).sort((a, b) => internal(a) - internal(b));
-  return [h("h1", "Topics"), table("Topics", columns, read, { empty: NO_TOPICS })];
+function broker({ name }) {
+  return [
+    title("cluster", "Cluster", `Broker ${name}`),
+    facts((r) => {
+      const row = r.brokers.find((one) => String(one.broker) === name) ?? {};
+      return { State: state(row.state ?? ""), Rack: row.rack ?? "–", Leads: number(row.leads), Replicas: number(row.replicas), "In sync": number(row.in_sync), Size: bytes(row.bytes) };
+    }),
+    configs({ broker: Number(name) }),
+  ];
 }
 
-function topicHead(name, current) {
+function quorum() {
+  const ago = (ms) => (ms == null ? "never" : `${number(ms / 1000)} s ago`);
+  const [node, ...progress] = [text("Node", "node"), STATE, amount("Records behind", "lag"), amount("Last fetch", "silent_ms", ago), text("Directory", "directory", (id) => (id ? h("code", id) : "–"))];
+  const vote = text("Vote", "counts", (counts) => (counts ? badge("counts", "good") : badge("does not count", "bad")));
+  const parts = [
+    facts(({ quorum: { leader, spare, voters = [], observers = [] } }) => ({
+      "Active controller": number(leader),
+      "Votes that count": `${voters.filter((row) => row.counts).length} of ${voters.length}`,
+      "Spare voters": h(spare || voters.length === 1 ? "span" : "span.warn", number(spare)),
+      Observers: number(observers.length),
+    })),
+    table("Voters", [node, vote, ...progress, text("Address", "addresses", (all) => all.join(", ") || "–")], (r) => r.quorum.voters ?? [], { filtered: false }),
+    table("Observers", [node, ...progress], (r) => r.quorum.observers ?? [], { filtered: false, empty: "No node copies the metadata without a vote." }),
+  ];
+  const notice = live(h("p.card.empty"), ({ quorum: { error } }) => {
+    [notice.hidden, notice.textContent] = [!error, error ? sentence(error) : ""];
+    for (const part of parts) part.hidden = Boolean(error);
+  });
+  return [h("h1", "Quorum"), notice, parts];
+}
+
+function topics(_query, { write }) {
+  const columns = [TOPIC, STATE, amount("Partitions", "partitions"), amount("Replicas", "replicas"), RECORDS, SIZE, RATE, RATES];
+  const read = (r) => r.topics.map((row) => ({ ...row, state: health(row.offline, row.unhealthy) })).sort((a, b) => internal(a) - internal(b));
+  return [heading(h("h1", "Topics"), action(write, "Create topic", createTopic)), table("Topics", columns, read, { empty: NO_TOPICS })];
+}
+
+function topicHead(name, current, { write, registry }) {
   const tab = (view, label) => h("a", { href: address(view, { name }), "aria-current": view === current && "page" }, label);
-  return [title("topics", "Topics", name), h("nav", { "aria-label": "Topic" }, tab("topic", "Overview"), tab("records", "Records"))];
+  return [
+    heading(title("topics", "Topics", name), action(write, "Send record", () => sendRecord(name, registry))),
+    h("nav", { "aria-label": "Topic" }, tab("topic", "Overview"), tab("records", "Records"), tab("tail", "Live tail"), tab("configs", "Configs")),
+  ];
 }
 
 function missing(what, exists) {
@@ -60,7 +109,7 @@ function missing(what, exists) {
   return live(node, (r) => { node.hidden = Boolean(exists(r)); });
 }
 
-function topic({ name }) {
+function topic({ name }, about) {
   const columns = [
     text("Partition", "partition", (partition) => link("records", { name, partition }, String(partition))),
     STATE,
@@ -70,7 +119,7 @@ function topic({ name }) {
     amount("Start", "start"), amount("End", "end"), SIZE, RATE,
   ];
   return [
-    topicHead(name, "topic"),
+    topicHead(name, "topic", about),
     missing("topic", (r) => r.partitions),
     facts((r) => {
       const row = r.topics.find((one) => one.topic === name) ?? {};
@@ -83,12 +132,17 @@ function topic({ name }) {
   ];
 }
 
-function group({ name }) {
+function group({ name }, { write }) {
+  let names = [];
+  const reset = action(write, "Reset offsets", () => resetGroup(name, names));
   const next = (at, row) => link("records", { name: row.topic, partition: row.partition, from: "offset", at }, number(at));
   const offsets = [TOPIC, text("Partition", "partition"), text("Member", "member"), amount("Committed", "committed", next), amount("End", "end"), RATE, LAG];
   const members = [text("Member", "member"), text("Client", "client"), text("Host", "host"), text("Partitions", "partitions", (places) => places.join(", "))];
   return [
-    title("groups", "Groups", name),
+    heading(title("groups", "Groups", name), live(reset, (r) => {
+      names = [...new Set([...(r.group?.partitions ?? []), ...r.topics.filter((row) => !internal(row))].map((row) => row.topic))]; // its own topics first
+      reset.hidden = !r.group;
+    })),
     missing("group", (r) => r.group),
     facts((r) => {
       const row = r.groups.find((one) => one.group === name) ?? {};
@@ -111,31 +165,28 @@ function deadLetters(query, { write }) {
 }
 
 function workers() {
-  let rows = [];
   const columns = [
     text("Worker", "worker"), GROUP, text("Activity", "doing"), amount("Partitions", "partitions"), amount("Busy", "busy", (share) => `${Math.round(100 * share)}%`),
     amount("Messages/s", "rate"), LAG, amount("Finished", "finished"), amount("Retries", "retries"), amount("Dead letters", "dead_letters"),
   ];
-  const [notice, list] = [h("p.card.empty", "Loading…"), table("Workers", columns, () => rows, { empty: "No worker sends reports to this store." })];
-  list.hidden = true;
-  live(notice, async () => {
-    const found = await ask("workers").catch((error) => ({ error }));
-    notice.textContent = found.error?.message ?? "Workers report to their store. Name it with “console --store URL” or “serve --console-store URL”.";
-    [notice.hidden, list.hidden] = [Boolean(found.workers), !found.workers];
-    rows = (found.workers ?? []).map((row) => ({ ...row, partitions: Object.keys(row.lag).length, lag: sum(Object.entries(row.lag), 1) }));
-    list.update();
-  });
-  return [h("h1", "Workers"), notice, list];
+  const rowsOf = ({ workers: found }) => found?.map((row) => ({ ...row, partitions: Object.keys(row.lag).length, lag: sum(Object.entries(row.lag), 1) }))
+    ?? "Workers report to their store. Name it with “console --store URL” or “serve --console-store URL”.";
+  return [h("h1", "Workers"), requested("workers", {}, rowsOf, "Workers", columns, { empty: "No worker sends reports to this store." })];
 }
 
 /** The name of each view, its section in the header, and its function. */
 export const VIEWS = new Map([
   ["cluster", ["cluster", cluster]],
+  ["broker", ["cluster", broker]],
   ["topics", ["topics", topics]],
   ["topic", ["topics", topic]],
-  ["records", ["topics", (query, { write }) => [topicHead(query.name, "records"), browser("records", query, write)]]],
+  ["records", ["topics", (query, about) => [topicHead(query.name, "records", about), browser("records", query, about.write)]]],
+  ["tail", ["topics", (query, about) => [topicHead(query.name, "tail", about), tail(query)]]],
+  ["configs", ["topics", ({ name }, about) => [topicHead(name, "configs", about), configs({ topic: name }, about.write)]]],
   ["groups", ["groups", () => [h("h1", "Groups"), table("Groups", GROUPS, (r) => r.groups, { empty: NO_GROUPS })]]],
   ["group", ["groups", group]],
   ["dead-letters", ["dead-letters", deadLetters]],
   ["workers", ["workers", workers]],
+  ["quorum", ["quorum", quorum]],
+  ["acls", ["acls", acls]],
 ]);

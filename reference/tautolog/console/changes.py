@@ -1,0 +1,137 @@
+"""The requests of the page that change the cluster. `application.py` serves them only with `--console-write`.
+
+Each writes a line to the log before it acts. The line has names but no values, because a record or a config may be a secret.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from tautolog import values
+from tautolog.client import nulls, positions, records, redriving
+from tautolog.client.admin import groups, topics
+from tautolog.client.cluster import Cluster
+from tautolog.client.dead_letter import DeadLetter
+from tautolog.client.errors import Failed, InvalidInput
+from tautolog.client.link import CHANGE_MS, connect
+from tautolog.client.reading.overview import Row
+from tautolog.client.reading.search import whole
+from tautolog.client.sending import FLUSH_SECONDS, Sender
+from tautolog.console import fields
+
+_log = logging.getLogger("tautolog.console")
+
+MOST_BYTES: Final = 4 << 20
+"""The size of a request of the page."""
+
+
+def redrive(cluster: Cluster, asked: Row) -> Row:
+    """Send the dead letters at these `places` back. They are read again, so the page cannot choose their content."""
+    topic, places = fields.text(asked, "topic"), {(one[0], one[1]) for one in fields.rows(asked, "places", 2)}
+    _log.info("console: %s redrives %d dead letters of %r", asked["visitor"], len(places), topic)
+    with connect(cluster) as link:
+        letters = [letter for found in whole(link, topic, places) if (letter := DeadLetter.of(found))]
+        if len(letters) < len(places):
+            raise Failed(f"{topic} has only {len(letters)} of these {len(places)} dead letters: nothing was sent")
+        for letter in letters:
+            if letter.problem:
+                raise Failed(f"nothing was sent: {letter.problem}")
+        sources = redriving.Sources(link)
+        try:
+            checked = [sources.check(letter) for letter in letters]
+        except redriving.Refused as error:
+            raise Failed(f"nothing was sent: {error.message}") from None
+        return {"sent": redriving.send_back(cluster, checked)}
+
+
+def send(cluster: Cluster, asked: Row) -> Row:
+    """Send a `record`, which has the form of a line of `produce --json`. Return its place."""
+    topic, record = fields.required(asked, "topic"), records.from_json(json.dumps(asked.get("record")), "the record")
+    _log.info("console: %s sends a record to %r", asked["visitor"], topic)
+    with connect(cluster) as link:  # a producer would create a missing topic
+        if error := link.metadata([topic]).topics[0].error_code:
+            raise Failed(cluster.refusal(f"topic {topic}", error, None))
+    config = {
+        "acks": "all",
+        "value_serializer": nulls.serializer(),
+        "max_block_ms": 10_000,
+        "delivery_timeout_ms": int(FLUSH_SECONDS * 1000),
+        "max_request_size": 2 * MOST_BYTES,  # the topic decides
+    }
+    with cluster.producer(**config) as producer:
+        sender = Sender(producer, cluster, topic)
+        sender.send(record)
+        sender.finish()
+    return {"topic": topic, "partition": sender.last.partition, "offset": sender.last.offset}
+
+
+def create_topic(cluster: Cluster, asked: Row) -> Row:
+    """Create a topic. Without `partitions` or `replication_factor`, it gets the default of the cluster."""
+    topic, configs = fields.required(asked, "topic"), _configs(asked)
+    partitions, copies = (fields.optional_number(asked, name, 1) for name in ("partitions", "replication_factor"))
+    given = {name: value for name, value in configs.items() if value is not None}
+    _log.info("console: %s creates the topic %r", asked["visitor"], topic)
+    with cluster.admin() as admin:
+        made = topics.create_topic(admin, cluster, topic, partitions, copies, given)
+        return topics.describe_new(admin, topic, made)[0]
+
+
+def alter_topic(cluster: Cluster, asked: Row) -> Row:
+    """Set these `configs` of a topic, and leave the others alone. Null removes a config."""
+    topic, configs = fields.required(asked, "topic"), _configs(asked)
+    if not configs:
+        raise InvalidInput("name at least one config")
+    _log.info("console: %s changes the configs %r of the topic %r", asked["visitor"], list(configs), topic)
+    with cluster.admin() as admin:
+        positions.partitions_of(admin, cluster, topic)
+        topics.change_configs(admin, cluster, topic, configs)
+    return {"changed": list(configs)}
+
+
+def reset_group(cluster: Cluster, asked: Row) -> Row:
+    """Move a group without members `to` a position in a topic, or in one `partition`. With `dry_run`, only return the offsets."""
+    group, topic = fields.required(asked, "group"), fields.required(asked, "topic")
+    position, partition = (
+        positions.parse(fields.text(asked, "to"), "the position"),
+        fields.optional_number(asked, "partition"),
+    )
+    dry_run = asked.get("dry_run", False)
+    if not isinstance(dry_run, bool):
+        raise InvalidInput("dry_run must be true or false")
+    if not dry_run:
+        _log.info("console: %s resets the group %r in %r to %r", asked["visitor"], group, topic, asked["to"])
+    with cluster.admin() as admin, connect(cluster, CHANGE_MS) as link:
+        wanted = positions.partitions_of(admin, cluster, topic, () if partition is None else (partition,))
+        before, after = groups.reset(admin, link, group, wanted, position, dry_run=dry_run)
+    rows = [
+        {"topic": topic, "partition": one.partition, "before": before.get(one), "after": after[one]} for one in wanted
+    ]
+    return {"group": group, "dry_run": dry_run, "offsets": rows}
+
+
+CHANGES: Final[dict[str, Callable[[Cluster, Row], Row]]] = {
+    "redrive": redrive,
+    "send": send,
+    "create-topic": create_topic,
+    "alter-topic": alter_topic,
+    "reset-group": reset_group,
+}
+
+
+def _configs(asked: Row) -> dict[str, str | None]:
+    """A duration or a size may have a unit, as on the command line."""
+    given = asked.get("configs", {})
+    if not isinstance(given, dict) or not all(isinstance(value, str | None) for value in given.values()):
+        raise InvalidInput("configs must be an object whose values are texts or null")
+    try:
+        return {
+            fields.required({"name of a config": name}, "name of a config"): (
+                None if value is None else values.config(name, fields.text(given, name))
+            )
+            for name, value in given.items()
+        }
+    except ValueError as error:
+        raise InvalidInput(str(error)) from None

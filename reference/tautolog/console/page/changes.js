@@ -1,0 +1,133 @@
+// The dialogs that change the cluster. An address can neither open nor fill them, so a link cannot prepare a change.
+
+import { ask } from "./api.js";
+import { address, count, h, number } from "./parts.js";
+
+const field = (title, name, more) => h("label", title, h("input", { name, autocomplete: "off", spellcheck: "false", ...more }));
+const area = (title, name, rows, placeholder) => h("label.wide", title, h("textarea.mono", { name, rows, placeholder, spellcheck: "false" }));
+const choice = (title, name, options) => h("label", title, h("select", { name }, options.map(([value, text]) => h("option", { value }, text))));
+const hint = (...text) => h("p.dim.wide", text);
+const optional = (text) => (text ? Number(text) : null);
+const PARTITION = { type: "number", min: 0 };
+
+/** Show only the fields that belong to the choice of a select. */
+function dependent(label, fields) {
+  label.control.onchange = () => Object.entries(fields).forEach(([value, one]) => { one.hidden = one.control.disabled = value !== label.control.value; });
+  label.control.onchange();
+  return [label, Object.values(fields)];
+}
+
+/** Read lines NAME=VALUE. */
+function pairs(text) {
+  return text.split("\n").filter((line) => line.trim()).map((line) => {
+    const at = line.indexOf("=");
+    if (at < 1) throw new Error(`“${line}” is not NAME=VALUE.`);
+    return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
+  });
+}
+
+/** Open a form. `submit(values, button)` may return a text to show, and the form then stays open. So it does after an error. */
+function open(title, fields, buttons, submit) {
+  let busy = false;
+  const result = h("div.wide", { role: "status" });
+  const close = h("button", { type: "button", onclick: () => dialog.close() }, "Close");
+  const form = h("form.fields", fields, result, h("div.actions.wide", close, buttons));
+  const dialog = h("dialog.form", { "aria-label": title }, h("h2", title), form);
+  const wait = (value) => { busy = value; for (const one of [close, ...buttons]) one.disabled = value; };
+  form.onsubmit = async (event) => {
+    event.preventDefault();
+    if (busy) return;
+    const [values, focused] = [Object.fromEntries(new FormData(form)), document.activeElement];
+    wait(true);
+    result.replaceChildren(h("p.notice.dim", "Waiting for the cluster…"));
+    const shown = await submit(values, event.submitter).catch((error) => h("p.notice.bad", error.message));
+    wait(false);
+    if (!shown) return dialog.close();
+    result.replaceChildren(shown);
+    focused.focus();
+  };
+  form.onkeydown = (event) => { if (event.repeat && event.key === "Enter" && !event.target.matches("textarea")) event.preventDefault(); }; // a held key sends once
+  form.onclick = (event) => { if (event.detail > 1 && event.target.matches("button")) event.preventDefault(); }; // so does a double click
+  dialog.oncancel = (event) => busy && event.preventDefault(); // the result must not get lost
+  dialog.onclose = () => dialog.remove();
+  document.body.append(dialog);
+  dialog.showModal();
+  document.activeElement.select?.();
+  return { form, result };
+}
+
+/** A button for a change. */
+export const action = (write, title, onclick) => h("button", { onclick, disabled: !write, title: !write && "This needs --console-write" }, title);
+
+export function sendRecord(topic, registry) {
+  const kinds = [["text", "Text"], ["base64", "Bytes in Base64"], ["null", "Null (a tombstone)"]];
+  const fields = [
+    field("Key", "key", { placeholder: "null" }), field("Partition", "partition", { ...PARTITION, placeholder: "by key" }),
+    dependent(choice("Type of the value", "kind", kinds), { text: area("Value", "value", 6), base64: area("Value", "value", 6) }),
+    area("Headers", "headers", 2, "NAME=VALUE in each line"),
+    registry && hint("The value is sent as it is. Consumers that expect a schema of the registry cannot read a plain text."),
+  ];
+  open(`Send a record to ${topic}`, fields, [h("button.primary", "Send")], async (given) => {
+    const value = { text: given.value, base64: { base64: given.value?.replace(/\s/g, "") }, null: null }[given.kind];
+    const record = { key: given.key || null, value, headers: pairs(given.headers), partition: optional(given.partition) };
+    const { partition, offset } = await ask("send", { topic, record });
+    return h("p.notice.good", `Sent to partition ${partition} at offset ${offset}.`);
+  });
+}
+
+export function createTopic() {
+  const amount = { type: "number", min: 1, placeholder: "default" };
+  const fields = [
+    field("Name", "topic", { required: true, maxlength: 249 }), field("Partitions", "partitions", amount), field("Replicas", "replicas", amount),
+    area("Configs", "configs", 3, "retention.ms=7d\ncleanup.policy=compact"),
+  ];
+  open("Create a topic", fields, [h("button.primary", "Create")], async (given) => {
+    const [topic, configs] = [given.topic.trim(), Object.fromEntries(pairs(given.configs))];
+    await ask("create-topic", { topic, configs, partitions: optional(given.partitions), replication_factor: optional(given.replicas) });
+    location.hash = address("topic", { name: topic });
+  });
+}
+
+export function editConfig(topic, { name, value, source }, done) {
+  const [save, remove] = [h("button.primary", "Save"), h("button", "Use the default")];
+  const fields = [
+    field(name, "value", { value }),
+    /\.(ms|bytes)$/.test(name) && hint("The value may have a unit, such as ", name.endsWith("ms") ? "7d." : "1GB."),
+    /^(local\.)?retention\.|^cleanup\.policy$/.test(name) && h("p.notice.warn.wide", "This config can delete records. They cannot be restored."),
+  ];
+  open(`Change a config of ${topic}`, fields, source === "topic" ? [save, remove] : [save], async (given, button) => {
+    await ask("alter-topic", { topic, configs: { [name]: button === remove ? null : given.value.trim() } });
+    done();
+  });
+}
+
+/** The first click shows the new offsets, and the second one sets them. */
+export function resetGroup(group, topics) {
+  let previewed = false;
+  const targets = [["earliest", "The oldest record"], ["latest", "The end"], ["time", "A time"], ["offset", "An offset"]];
+  const extra = { time: field("Local time", "time", { type: "datetime-local", step: 1, required: true }), offset: field("Offset", "offset", { ...PARTITION, required: true }) };
+  const fields = [
+    choice("Topic", "topic", topics.map((name) => [name, name])), field("Partition", "partition", { ...PARTITION, placeholder: "all" }),
+    dependent(choice("Move to", "to", targets), extra), hint("The group must have no members."),
+  ];
+  const button = h("button.primary", "Preview");
+  const arm = (value) => { previewed = value; button.textContent = value ? "Reset" : "Preview"; };
+  const { form, result } = open(`Reset the group ${group}`, fields, [button], async (given) => {
+    const to = { offset: given.offset, time: `@${Math.max(0, new Date(given.time))}ms` }[given.to] ?? given.to;
+    const [dry_run, asked] = [!previewed, JSON.stringify(given)];
+    arm(false);
+    const { offsets } = await ask("reset-group", { group, topic: given.topic, partition: optional(given.partition), to, dry_run });
+    if (!dry_run) return h("p.notice.good", `The group was reset in ${count(offsets.length, "partition")}.`);
+    if (asked !== JSON.stringify(Object.fromEntries(new FormData(form)))) return h("div"); // the preview is for other values
+    arm(true);
+    return preview(offsets);
+  });
+  form.oninput = () => { arm(false); result.replaceChildren(); };
+}
+
+function preview(offsets) {
+  const effect = ({ before, after }) => (before == null ? "new" : before === after ? "no change" : before > after ? `reads ${number(before - after)} again` : h("span.warn", `skips ${number(after - before)}`));
+  const head = h("tr", ["Partition", "Now", "After"].map((title) => h("th.number", title)), h("th", "Effect"));
+  const rows = offsets.map((row) => h("tr", [row.partition, number(row.before), number(row.after)].map((cell) => h("td.number", cell)), h("td", effect(row))));
+  return h("div.preview", h("table", { "aria-label": "New offsets" }, h("thead", head), h("tbody", rows)));
+}

@@ -1,0 +1,80 @@
+"""The configs, the ACLs, the quorum, the live tail and the decoded records of the console."""
+
+import json
+
+from support.observed import ask, write
+from support.raw_client import RawClient
+from support.schema_registry import ORDER, TEA
+from support.served import wait_for
+from tautolog.core.records.record import Record
+
+
+def test_configs_have_their_source_and_no_secret(served, url):
+    answer = ask(url, "configs", broker=reading(url)["brokers"][0]["broker"])[1]
+    found = {row["name"]: (row["value"], row["source"], row["secret"]) for row in answer["configs"]}
+    assert found["log.retention.ms"] == ("-1", "file", False)
+    assert found["num.partitions"] == ("1", "default", False)
+    assert found["ssl.key.password"] == found["sasl.oauthbearer.jwks.endpoint.url"] == (None, "file", True)
+    assert "s3cret" not in json.dumps(answer) + json.dumps(reading(url)) + served.log_text()
+    assert "does not exist" in ask(url, "configs", topic="never")[1]["error"]
+    assert "broker 77" in ask(url, "configs", broker=77)[1]["error"]
+
+
+def reading(url):
+    return wait_for(lambda: ask(url, "state")[1].get("reading"))
+
+
+def test_single_broker_is_healthy_and_its_own_quorum(url):
+    found = reading(url)
+    (voter,) = found["quorum"]["voters"]
+    assert (found["health"], voter["node"], voter["counts"]) == ([], found["quorum"]["leader"], True)
+    assert ask(url, "acls") == (200, {"acls": None})
+
+
+def test_tail_gives_each_new_record_once_and_counts_what_it_leaves_out(served, url):
+    def follow(after, **more):
+        page = ask(url, "tail", topic="tailed", after=after, **more)[1]
+        return [record["value"] for record in page["records"]], page["after"], page["skipped"]
+
+    def numbered(first, end):
+        return [Record(at - first, at, None, b"%d" % at, []) for at in range(first, end)]
+
+    with RawClient(served.address) as client:
+        client.create("tailed", 2)
+        assert follow(None) == ([], [[0, 0], [1, 0]], 0)
+        write(client, "tailed", numbered(0, 2))
+        write(client, "tailed", numbered(2, 3), 1)
+        after = [[0, 2], [1, 1]]
+        assert follow([[0, 0]]) == (["2", "1", "0"], after, 0)  # partition 1 is new to this page
+        assert follow(after) == ([], after, 0)
+        assert follow([[0, 2], [1, 99]]) == (["2"], after, 0)  # as after the topic was created again
+        write(client, "tailed", numbered(100, 180))
+    assert follow(after) == ([str(at) for at in range(179, 129, -1)], [[0, 82], [1, 1]], 30)
+    assert follow(after, text="101") == (["101"], [[0, 82], [1, 1]], 0)
+    assert follow(None)[2] == 0
+
+
+def test_search_decodes_whole_values_and_tells_failures_apart(served, url, registry):
+    prefix, later = registry.add(ORDER), registry.add(ORDER)
+    large = b"\x10\x80\x80\x10" + b"x" * 2**17
+    with RawClient(served.address) as client:
+        client.create("decoded")
+        values = [prefix + TEA, prefix + large, prefix + b"\x0e", b"plain"]
+        write(client, "decoded", [Record(at, at, None, value, []) for at, value in enumerate(values)])
+        plain, wrong, cut, good = (
+            one["decoded"].get("value") for one in ask(url, "records", topic="decoded")[1]["records"]
+        )
+        assert (plain, good["text"], good["format"]) == (None, '{"id": 7, "item": "tea"}', "AVRO")
+        assert (cut["cut"], cut["text"][:21]) == (True, '{"id": 8, "item": "xx')
+        assert ("does not fit" in wrong["error"], wrong["registry_failed"]) == (True, False)
+        (found,) = ask(url, "records", topic="decoded", text='"id": 7')[1]["records"]
+        assert found["value"].encode() == prefix + TEA
+        write(client, "decoded", [Record(0, 9, None, later + TEA, [])])
+    registry.answer = (503, b"")
+    try:
+        page = ask(url, "records", topic="decoded")[1]
+    finally:
+        registry.answer = None
+    assert page["records"][0]["decoded"]["value"]["registry_failed"]
+    assert "is not available" in page["problems"][0]
+    assert page["records"][-1]["decoded"]["value"] == good
