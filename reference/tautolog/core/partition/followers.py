@@ -266,8 +266,17 @@ class Followers:
             if wanted is None or not partition.leads:
                 session.forget(partition)
                 continue
+            log = partition.log
+            # A position stays until the follower names another, and a deletion may have passed it since. With the next records
+            # the follower would get a gap, and miss the ends of transactions in it.
+            if wanted.fetch_offset < log.start_offset and (
+                refused := partition.check_follower(session.node_id, wanted)
+            ):
+                session.forget(partition)
+                session.expected[partition] = None
+                topics.append(FetchableTopicResponse("", partition.topic_id, [refused]))
+                continue
             try:
-                log = partition.log
                 records = log.read(wanted.fetch_offset, left, log.end_offset, at_least_one=True)
             except StorageError as error:
                 self._runtime.report("error", f"{partition.log.folder} cannot be read for a follower: {error}")
