@@ -60,6 +60,8 @@ OTHERS: dict[str, list[Other]] = {
         Other("A peer without ClusterAction on the listener for nodes", "closes the connection", "checks each request"),
         Other("A connection above `max.connections` or a creation rate", "is closed", "has to wait"),
         Other("A host name in `max.connections.per.ip.overrides` or a quota", "is refused", "is resolved"),
+        Other("`controller_mutation_rate` for a client id", "INVALID_REQUEST", "applies"),
+        Other("An old request version above `controller_mutation_rate`", "THROTTLING_QUOTA_EXCEEDED", "is delayed"),
     ],
     "Consumer groups": [
         Other("A request describes a group or a transaction twice", "one result", "one for each entry"),
@@ -170,6 +172,7 @@ OTHERS: dict[str, list[Other]] = {
             "INVALID_UPDATE_VERSION",
             "lowers it, if the request permits this and no metadata is lost",
         ),
+        Other("DescribeQuorum for a voter with a new disk", "lists only the old disk", "also lists an observer"),
         Other(
             "UnregisterController for a voter",
             "INVALID_REQUEST: RemoveRaftVoter also unregisters it",

@@ -41,7 +41,7 @@ else:  # as a script, it adds nothing to the path of the programs that it starts
 TIMEOUT_S = 120
 STEP = re.compile(r"^(?:<!-- ([^\n]*) -->\n)?```(\w*)\n(.*?)^```$|^<!-- ([^\n]*) -->$", re.DOTALL | re.MULTILINE)
 LANGUAGES = {"edit": "diff", "start": "sh", "repeat": "sh", "output": "text", "numbers vary": "text"}
-PORTS = (6379, 8080, 8081, 9092, 9093, 9094, 9100, 9404, 9405, 9406)
+PORTS = (6379, 8080, 8081, 9092, 9093, 9094, 9095, 9100, 9404, 9405, 9406)
 
 
 class PageError(Exception):
@@ -256,6 +256,7 @@ def with_other_ports(page, cleanup):
             cleanup.enter_context(last.dup())  # this one stays open, so that other readers take other ports
             break
     ports = {str(port): str(first + number) for number, port in enumerate(PORTS)}
+    ports |= {str(port + 101): str(int(ports[str(port)]) + 101) for port in range(9092, 9096)}
     os.environ["TAUTOLOG_BOOTSTRAP"] = f"127.0.0.1:{ports['9092']}"
     page = re.sub(
         r"^tautolog serve(?!.*--(listen|config) )", r"\g<0> --listen 127.0.0.1:9092", page, flags=re.MULTILINE
