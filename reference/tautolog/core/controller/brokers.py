@@ -174,7 +174,8 @@ class Brokers:
             return self._stop(broker, caught_up=caught_up)
         if body.want_fence and not broker.fenced:
             self.fence(node_id, epoch, "asks to be fenced")
-        elif not body.want_fence and broker.fenced and caught_up:
+        elif not body.want_fence and broker.fenced and caught_up and not broker.in_controlled_shutdown:
+            # A late heartbeat from before a shutdown must not make a leader of a broker that has stopped.
             self._unfence_broker(broker)
         return BrokerHeartbeatResponse(0, 0, caught_up, broker.fenced, should_shut_down=False)
 

@@ -243,6 +243,8 @@ def _accepted(
     topic: Topic, index: int, rules: Rules, isr: list[int], *, recovering: bool
 ) -> PartitionChangeRecord | None:
     partition = topic.partitions[index]
+    if not any(map(rules.active, isr)):  # the last in-sync replica stays the leader until its broker stops
+        rules = rules._replace(active=lambda node: node == partition.leader)
     replicas = [node for node in partition.replicas if node not in partition.removing]
     if _moved(replicas, partition.adding, partition.removing, isr):
         outcome = elections.elect(partition, rules, isr=isr, replicas=replicas)
