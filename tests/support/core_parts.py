@@ -9,10 +9,10 @@ from __future__ import annotations
 from typing import ClassVar
 
 from support.core_search import Parts
-from support.stepper import Stepper
 from tautolog.core.messages._base import Message
 from tautolog.core.node import Answer, Call, Failure, FailureKind, Reply
 from tautolog.core.ports import Instant
+from tautolog.sim.stepper import Stepper
 
 
 class Messages:

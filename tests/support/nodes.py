@@ -10,7 +10,7 @@ import heapq
 import random
 from functools import partial
 
-from support.stepper import WALL_MS, Stepper
+from support.stepper import WALL_MS
 from tautolog.core.messages._base import Message
 from tautolog.core.node import (
     CONTROLLERS,
@@ -28,6 +28,7 @@ from tautolog.core.node import (
 from tautolog.core.ports import Instant
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.sim.disk import SimDisk
+from tautolog.sim.stepper import Stepper
 
 CLIENTS = 9000
 """The port of node N for clients is this plus N. Its port for other nodes is N, and a multiple of `MOVE` more after `move`."""

@@ -6,7 +6,7 @@ are lost, and a wrong answer raises an error.
 
 from __future__ import annotations
 
-from support.stepper import WALL_MS, Counting, Stepper
+from support.stepper import WALL_MS, Counting
 from tautolog.core.broker import Broker
 from tautolog.core.controller.creation import Refusal
 from tautolog.core.errors import ErrorCode
@@ -15,6 +15,7 @@ from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicC
 from tautolog.core.node import Disconnect, Peer, Ready, Reply, Report, Request
 from tautolog.core.ports import Instant, StorageError, StorageFull
 from tautolog.sim.disk import SimDisk
+from tautolog.sim.stepper import Stepper
 from tautolog.wire import codec
 
 PEER = Peer(1, "/127.0.0.1")

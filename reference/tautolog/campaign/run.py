@@ -29,6 +29,7 @@ from tautolog.campaign.participants import Participants
 from tautolog.campaign.profiles import Profile
 from tautolog.campaign.swarm import settings
 from tautolog.campaign.swarm.clients import Swarm, rules_of
+from tautolog.campaign.swarm.drills.choice import DrillFailed, run_drills
 from tautolog.campaign.swarm.ending import SwarmEnding
 from tautolog.campaign.swarm.faults import prepare_world
 from tautolog.campaign.swarm.features import Mix, draw_mix
@@ -232,6 +233,8 @@ class Run:
             self._check_shared_records()
             for model in self._models:
                 self._conform(model)
+            if self.mix is not None:
+                self._drill()
         except NodeFailed as failure:
             if failure.process not in self.brokers:
                 raise
@@ -319,6 +322,13 @@ class Run:
             node = next(event.node for event in recording.events if event.line == found.line)
             text = f"model {model}: {found.reason}"
             raise NodeFailed(node, BrokenInvariant(self.brokers.index(node) + 1, text, OF_MODELS[model]))
+
+    def _drill(self) -> None:
+        """The nodes of a drill are not in the history, so the first broker stands for them."""
+        try:
+            run_drills(self.world.choices, frozenset(map(Protection, self.without)))
+        except (BrokenInvariant, DrillFailed) as error:
+            raise NodeFailed(self.brokers[0], error) from error
 
     def _quiet_phase(self) -> None:
         began_ns = self.world.now_ns

@@ -18,6 +18,7 @@ from tautolog.campaign.checks import Check, Running
 from tautolog.core.broker import Broker
 from tautolog.core.messages.api_keys import PRODUCE
 from tautolog.core.node import Call
+from tautolog.net import answers as net_answers
 from tautolog.net.connection import Connection, State
 from tautolog.net.server import Server
 from tautolog.sim.guarantees import Guarantee
@@ -76,7 +77,8 @@ def _forgotten(connection: Connection) -> str | None:
         return "does not send an answer that is ready"
     if connection.blocked_ms is not None or connection._muted is not None or connection._listener.no_fetches:
         return None
-    if any(request.key != PRODUCE or not request.decided for request in answers.open):
+    is_full = len(answers.open) >= net_answers.MOST_WAITING
+    if is_full or any(request.key != PRODUCE or not request.decided for request in answers.open):
         return None
     unserved = buffer.data[buffer.begin : buffer.end]
     if len(unserved) >= SIZE_BYTES + int.from_bytes(unserved[:SIZE_BYTES], "big"):

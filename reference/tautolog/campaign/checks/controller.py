@@ -1,15 +1,18 @@
 """The decisions of the controller are legal (the model `replication-elr`), and it gives out no id twice.
 
 * A new leader is an in-sync or eligible replica on a live broker, unless an unclean election is allowed.
-* A replica joins the ISR only by a proposal of the current leader, with the current epochs of the partition and of its broker.
+* A replica joins the ISR only by a proposal (see `proposals`). A partition without a leader gets one as soon as it may.
 * A broker that is fenced or has restarted leaves each ISR. After an unclean shutdown, it is not eligible either.
 * Leader epochs, partition epochs, broker epochs and producer ids grow, and a topic id is used once.
-* A broker is fenced for its silence only after `broker.session.timeout.ms`. It may stop only when others lead its partitions.
+* A broker is fenced for its silence only after `broker.session.timeout.ms`. It may stop only when others lead its partitions,
+  and the other brokers know it.
 * A repeated registration changes nothing, and a second process with the id of a live broker is refused.
 * A new partition has different replicas on as many racks as possible, and those on live brokers are in sync.
 * A reassignment gets its replicas, and ends exactly when the new ones are in sync.
 * A change of `min.insync.replicas` ends the eligibility of replicas that are not in sync.
 """
+
+# ruff: noqa: SLF001  # these checks read private state
 
 from __future__ import annotations
 
@@ -19,6 +22,7 @@ from functools import partial
 from typing import Any
 
 from tautolog.campaign.checks.observer import Node, Observer, Rule, around
+from tautolog.campaign.checks.proposals import Proposals
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.partitions import UNCLEAN
 from tautolog.core.errors import ErrorCode
@@ -36,7 +40,10 @@ from tautolog.core.metadata.records import (
     ProducerIdsRecord,
     RegisterBrokerRecord,
     TopicRecord,
+    UnregisterBrokerRecord,
 )
+from tautolog.core.node import Failure, FailureKind
+from tautolog.core.ports import Instant
 from tautolog.sim.guarantees import Guarantee
 
 
@@ -53,10 +60,16 @@ class Decisions(Rule):
         self._heard_ms: dict[tuple[Node, int], int] = {}
         self._alive: set[tuple[int, int]] = set()
         """The epoch of the quorum and the broker epoch of each accepted heartbeat."""
-        self._proposal: AlterPartitionRequest | None = None
+        self._proposal: Proposals | None = None
         self._lost: int | None = None
         """The broker whose records the current request declares as lost."""
         self._unclean = False
+        self._refused = False
+        """Whether the last call of any node has ended with a refused connection."""
+        self._offsets: dict[tuple[Node, int], int] = {}
+        """The highest metadata offset in the heartbeats of each broker."""
+        self._moved: dict[tuple[Node, int, int], int] = {}
+        """The offset that has moved the partitions of a stopping broker, for each epoch of the quorum and broker epoch."""
 
     def watch(self, node: Node) -> None:
         """Observe the methods of the controller, because its own broker calls them without a request."""
@@ -64,13 +77,16 @@ class Decisions(Rule):
 
         def lead(lead: Callable[[], None]) -> None:
             self.observer.leads(node)
+            if broker.quorum.log.epoch_at(broker.metadata.end_offset - 1) != broker.quorum.epoch:
+                text = "the controller is active before it has applied the records of earlier controllers"
+                node.fail(text, Guarantee.METADATA_SURVIVES)
             self._heard_ms.update(((node, node_id), node.now_ms) for node_id in broker.image.brokers)
             lead()
 
         around(broker.controller, "lead", lead)
         around(broker.controller, "write", partial(self._write, node))
-        around(broker.partitions, "alter", self._alter)
-        around(broker.partitions, "elect", self._elect)
+        around(broker.partitions, "alter", partial(self._alter, node))
+        around(broker.partitions, "elect", partial(self._elect, node))
         around(broker.partitions, "reassign", partial(_reassign, node))
         around(broker.controller, "allocate_producer_ids", partial(_allocate, node))
         around(broker.controller, "_topic_records", partial(_place, node))
@@ -80,23 +96,42 @@ class Decisions(Rule):
         around(broker.brokers, "fence", partial(self._fence, node))
 
     def look(self, node: Node) -> None:
-        """No two processes have the same broker epoch."""
+        """No two processes have the same broker epoch. A former controller keeps nothing that its next term would take for true."""
+        brokers = node.broker.brokers
+        if node.broker.quorum.leader is None and (
+            brokers._sessions or brokers._stopping or node.broker.controller._waiting
+        ):
+            node.fail("a former controller keeps sessions of brokers, or requests", Guarantee.ONE_CONTROLLER)
         epoch = node.broker.lifecycle.epoch
         if epoch >= 0 and self._processes.setdefault((node.node_id, epoch), node) is not node:
             node.fail(f"broker {node.node_id} has epoch {epoch} again after a restart", Guarantee.UNIQUE_IDS)
 
+    def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002  # the signature of a rule
+        """Notice the outcome of a probe."""
+        if node.step == "answered":
+            self._refused = isinstance(arguments[1], Failure) and arguments[1].kind is FailureKind.REFUSED
+
     # requests
 
-    def _alter(self, alter: Callable[..., Any], body: AlterPartitionRequest) -> Any:
-        self._proposal = body
+    def _alter(self, node: Node, alter: Callable[..., Any], body: AlterPartitionRequest) -> Any:
+        proposals = self._proposal = Proposals(node, body)
         answer = alter(body)
         self._proposal = None
+        proposals.check(answer)
         return answer
 
-    def _elect(self, elect: Callable[..., Any], partitions: Iterable[Any], kind: int) -> Any:
+    def _elect(self, node: Node, elect: Callable[..., Any], partitions: Iterable[Any], kind: int) -> Any:
         self._unclean = kind == UNCLEAN
         answer = elect(partitions, kind)
         self._unclean = False
+        for (topic, index), refusal in answer.items():
+            state = topic.partitions[index]
+            if refusal is None and (
+                state.leader == NO_LEADER if kind == UNCLEAN else state.leader != state.replicas[0]
+            ):
+                node.fail(
+                    f"{topic.name}-{index}: an election is confirmed, but {_described(state)}", Guarantee.ADMIN_CHANGES
+                )
         return answer
 
     def _register(self, node: Node, register: Callable[..., Any], body: BrokerRegistrationRequest) -> Any:
@@ -105,6 +140,12 @@ class Decisions(Rule):
         alive = known is not None and not known.fenced and (node.broker.quorum.epoch, known.epoch) in self._alive
         answer = register(body)
         self._lost = None
+        if answer is ErrorCode.DUPLICATE_BROKER_REGISTRATION and not (
+            known and alive and known.log_dirs != body.log_dirs
+        ):
+            node.fail(
+                f"broker {body.broker_id} is refused as a duplicate of a process that has ended", Guarantee.PROGRESS
+            )
         if known is None or isinstance(answer, ErrorCode):
             return answer
         if known.incarnation_id == body.incarnation_id:
@@ -127,22 +168,42 @@ class Decisions(Rule):
         answer = heartbeat(body, *rest)
         if answer.error_code:
             return answer
+        key = node, body.broker_id
+        self._offsets[key] = max(self._offsets.get(key, -1), body.current_metadata_offset)
         if known is None or known.epoch != body.broker_epoch:
             text = f"a heartbeat of broker {body.broker_id} is accepted with the old epoch {body.broker_epoch}"
             node.fail(text, Guarantee.FENCED_BROKER)
         if known.fenced and not answer.is_fenced and (body.want_fence or body.current_metadata_offset < known.epoch):
             node.fail(f"broker {body.broker_id} is unfenced before it is ready", Guarantee.FENCED_BROKER)
+        if body.want_shut_down:  # after a failed write, the controller may count from an earlier offset
+            self._moved.setdefault((node, node.broker.quorum.epoch, known.epoch), -1)
         if answer.should_shut_down and not known.fenced:
             _may_stop(node, body.broker_id)
+            self._others_know(node, known.epoch)
         self._heard_ms[node, body.broker_id] = node.now_ms
         self._alive.add((node.broker.quorum.epoch, known.epoch))
         return answer
 
-    def _fence(self, node: Node, fence: Callable[..., None], node_id: int, *rest: Any) -> None:
+    def _others_know(self, node: Node, broker_epoch: int) -> None:
+        """Else they would send their clients to a broker that has stopped."""
+        quorum = node.broker.quorum
+        moved = self._moved.get((node, quorum.epoch, broker_epoch), -1)
+        for other in node.broker.controller.image.brokers.values():
+            fetched = quorum.leader and quorum.leader.progress.get(other.node_id)
+            known = max(self._offsets.get((node, other.node_id), -1), fetched.high_watermark - 1 if fetched else -1)
+            if other.active and other.node_id != node.node_id and known < moved:
+                node.fail(f"a broker may stop before broker {other.node_id} knows the new leaders", Guarantee.PROGRESS)
+
+    def _fence(self, node: Node, fence: Callable[..., None], node_id: int, epoch: int, *rest: Any) -> None:
         controller = node.broker.controller
         known = controller.image.brokers.get(node_id)
         was_fenced = known is None or known.fenced
-        fence(node_id, *rest)
+        fence(node_id, epoch, *rest)
+        if known is not None and known.fenced and not was_fenced:
+            if known.epoch != epoch:
+                node.fail(f"broker {node_id} is fenced in place of its former process", Guarantee.NO_EARLY_EXPIRY)
+            if node.step == "answered" and not self._refused and node_id != node.node_id:
+                node.fail(f"broker {node_id} is fenced, although it may be alive", Guarantee.NO_EARLY_EXPIRY)
         silent_ms = node.now_ms - self._heard_ms.get((node, node_id), 0)
         by_timer = node.step == "wake" and known is not None and known.fenced and not was_fenced
         if by_timer and 0 < silent_ms < controller.config.get_int("broker.session.timeout.ms"):
@@ -162,9 +223,12 @@ class Decisions(Rule):
             self._is_new(node, image, record)
         refusal = write(records, *values)
         if refusal is not None:
+            if self._proposal is not None:
+                self._proposal.unwritten = True
             return refusal
+        configures = any(isinstance(record, ConfigRecord) for record in records)
         for topic, index, old in before:
-            self._check_change(node, topic, index, old)
+            self._check_change(node, topic, index, old, configures=configures)
         for record in records:
             if isinstance(record, TopicRecord):
                 self._topic_ids.add(record.topic_id)
@@ -172,7 +236,13 @@ class Decisions(Rule):
                 _check_new_partition(node, image, record)
             elif isinstance(record, ConfigRecord) and record.name == "min.insync.replicas":
                 _check_nobody_is_eligible(node, image, record)
-            elif isinstance(record, RegisterBrokerRecord) or (
+            elif isinstance(record, BrokerRegistrationChangeRecord) and record.in_controlled_shutdown:
+                controller = node.broker.controller
+                self._moved.setdefault((node, controller.quorum.epoch, record.broker_epoch), controller.next_offset - 1)
+                _check_stopping(node, image, record.broker_id, before)
+            elif isinstance(record, BrokerRegistrationChangeRecord) and record.fenced < 0:
+                _check_has_leaders(node, image, record.broker_id)
+            elif isinstance(record, (RegisterBrokerRecord, UnregisterBrokerRecord)) or (
                 isinstance(record, BrokerRegistrationChangeRecord) and record.fenced > 0
             ):
                 self._has_left(node, image, record.broker_id)
@@ -199,7 +269,7 @@ class Decisions(Rule):
                     text = f"{topic.name}-{index}: broker {node_id} may have lost records, and stays eligible"
                     node.fail(text, Guarantee.RECORDS_SURVIVE)
 
-    def _check_change(self, node: Node, topic: Topic, index: int, old: Partition) -> None:
+    def _check_change(self, node: Node, topic: Topic, index: int, old: Partition, *, configures: bool) -> None:
         image, new = node.broker.controller.image, topic.partitions[index]
 
         def fail(text: str, guarantee: Guarantee = Guarantee.RECORDS_SURVIVE) -> None:
@@ -216,6 +286,10 @@ class Decisions(Rule):
             fail("an epoch does not grow", Guarantee.UNIQUE_IDS)
         if problem := _wrong_move(old, new):
             fail(problem)
+        if problem := _wrong_last_leader(image, old, new, self._lost):
+            fail(problem)
+        if old.recovering and not new.recovering and self._proposal is None:
+            fail("the leader of an unclean election need not recover any more")
         if old.leader != NO_LEADER and new.leader == NO_LEADER:
             if not new.isr and old.leader in new.replicas and new.last_known_elr != [old.leader]:
                 fail("the last leader is forgotten")
@@ -227,12 +301,9 @@ class Decisions(Rule):
         for node_id in joined if new.leader in {old.leader, NO_LEADER} else [*joined, new.leader]:
             if node_id not in image.brokers or not image.brokers[node_id].active:
                 fail(f"broker {node_id} is fenced or stops, but leads or joins the ISR", Guarantee.FENCED_BROKER)
-        if self._proposal is not None:
-            if set(new.isr) != set(old.isr) and (problem := self._outdated(image, topic, index, old)):
-                fail(f"a proposal is accepted, although {problem}", Guarantee.FENCED_BROKER)
-        elif set(joined) - {new.leader} or not set(new.elr) <= set(complete):
+        if self._proposal is None and (set(joined) - {new.leader} or not set(new.elr) <= set(complete)):
             fail("a replica becomes in sync or eligible without a proposal")
-        elif new.leader != NO_LEADER and new.leader not in complete:
+        if self._proposal is None and new.leader != NO_LEADER and new.leader not in complete:
             last_resort = not set(complete) & set(new.replicas) and new.leader in old.last_known_elr
             allowed = self._unclean or _setting(node, topic, "unclean.leader.election.enable") == "true"
             if not last_resort and not allowed:
@@ -243,33 +314,54 @@ class Decisions(Rule):
                 fail("the leader of an unclean election does not have to recover")
             self.observer.committed_of(topic.name, topic.topic_id, index).unclean.append(new.leader_epoch)
             return
-        if set(new.isr) != set(old.isr):
+        if not configures:
             enough = len(new.isr) >= min(int(_setting(node, topic, "min.insync.replicas")), len(new.replicas))
             eligible = set() if enough else set(complete) & set(new.replicas) - set(new.isr)
             if set(new.elr) != eligible:
                 fail(f"the eligible replicas should be {sorted(eligible)}")
 
-    def _outdated(self, image: Image, topic: Topic, index: int, old: Partition) -> str | None:
-        """Why the controller must refuse the current proposal for a partition, or None."""
-        body = self._proposal
-        assert body is not None
-        of_topic = (data for one in body.topics if one.topic_id == topic.topic_id for data in one.partitions)
-        data = next(data for data in of_topic if data.partition_index == index)
-        if (body.broker_id, data.leader_epoch, data.partition_epoch) != (
-            old.leader,
-            old.leader_epoch,
-            old.partition_epoch,
-        ):
-            return f"it is from broker {body.broker_id} in the epochs {data.leader_epoch} and {data.partition_epoch}"
-        for member in data.new_isr_with_epochs:
-            if member.broker_id not in old.isr and member.broker_epoch != image.brokers[member.broker_id].epoch:
-                return f"broker {member.broker_id} has restarted since it caught up"
-        return None
-
 
 def _is_active(image: Image, node_id: int) -> bool:
     known = image.brokers.get(node_id)
     return known is not None and not known.fenced and not known.in_controlled_shutdown
+
+
+def _check_stopping(node: Node, image: Image, node_id: int, before: list[tuple[Topic, int, Partition]]) -> None:
+    """A broker that stops leaves each ISR, unless it is the last one in it."""
+    for topic, index, old in before:
+        if old.isr == [node_id]:
+            node.fail(
+                f"{topic.name}-{index} loses its last in-sync replica before its broker stops", Guarantee.PROGRESS
+            )
+    for topic in image.topics.values():
+        for index, state in enumerate(topic.partitions):
+            if node_id in state.isr and len(state.isr) > 1:
+                node.fail(f"{topic.name}-{index}: broker {node_id} stops, and stays in sync", Guarantee.FENCED_BROKER)
+
+
+def _check_has_leaders(node: Node, image: Image, node_id: int) -> None:
+    """A broker that returns leads the partitions that have waited for it."""
+    for topic in image.topics.values():
+        for index, state in enumerate(topic.partitions):
+            if state.leader == NO_LEADER and node_id in state.replicas and _is_active(image, node_id):
+                unclean = _setting(node, topic, "unclean.leader.election.enable") == "true"
+                if unclean or node_id in ([*state.isr, *state.elr] or state.last_known_elr):
+                    text = f"{topic.name}-{index} gets no leader when broker {node_id} returns: {_described(state)}"
+                    node.fail(text, Guarantee.PROGRESS)
+
+
+def _wrong_last_leader(image: Image, old: Partition, new: Partition, lost: int | None) -> str | None:
+    """Why a partition without a leader might never get one again, or None."""
+    if new.leader != NO_LEADER:
+        return "a former leader stays the last known one" if new.last_known_elr else None
+    waited_for = [*new.isr, *new.elr] or new.last_known_elr
+    if any(_is_active(image, one) and one != lost for one in waited_for):
+        return "no leader is elected, although a live replica may lead"
+    if not set(waited_for) & set(new.replicas):
+        return "no replica that may lead is left"
+    if old.leader == NO_LEADER and set(old.last_known_elr) & set(new.replicas) - set(new.last_known_elr):
+        return "the last leader is forgotten"
+    return None
 
 
 def _may_stop(node: Node, node_id: int) -> None:
@@ -323,11 +415,15 @@ def _check_nobody_is_eligible(node: Node, image: Image, record: ConfigRecord) ->
 def _reassign(node: Node, reassign: Callable[..., Any], targets: Any, **options: Any) -> Any:
     states = {(topic, index): topic.partitions[index] for topic, index in targets}
     originals = {key: [one for one in state.replicas if one not in state.adding] for key, state in states.items()}
+    factors = {key: len(state.replicas) - len(state.removing) for key, state in states.items()}
     refusals = reassign(targets, **options)
     for (topic, index), state in states.items():
         original = originals[topic, index]
         wanted = list(targets[topic, index] or original)
         goal = [one for one in state.replicas if one not in state.removing]
+        factor = factors[topic, index]
+        if refusals[topic, index] is None and targets[topic, index] and not options["resize"] and len(wanted) != factor:
+            node.fail(f"{topic.name}-{index} gets another replication factor than {factor}", Guarantee.ADMIN_CHANGES)
         back = {one for one in state.replicas if one not in state.adding}  # the replicas after a cancellation
         if refusals[topic, index] is None and (goal != wanted or back not in (set(original), set(wanted))):
             text = f"{topic.name}-{index} must move from {original} to {wanted}, but has {_described(state)}"

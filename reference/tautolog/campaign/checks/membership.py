@@ -5,14 +5,16 @@
 * It claims a clean shutdown only if its disk has kept all data.
 * Each request to the controller ends once and in time, and not with the answer of a node that is no controller.
 * A forwarded request keeps the principal and the address of its client.
-* Each role in the quorum has its timer, a follower fetches, and a leader without a majority resigns.
+* It asks to be unfenced only with open logs, and stops only when the controller permits it.
+* Each role in the quorum has its timer, a follower fetches, and committed metadata is applied.
+* A leader resigns without a majority, and after its removal from the voters.
 """
 
 # ruff: noqa: SLF001  # these checks read private state
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from ipaddress import ip_address
 from typing import Any, Final
@@ -28,7 +30,7 @@ from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest
 from tautolog.core.messages.broker_registration import BrokerRegistrationRequest
 from tautolog.core.messages.fetch import FetchRequest
 from tautolog.core.messages.fetch_snapshot import FetchSnapshotRequest
-from tautolog.core.node import CONTROLLERS, Answer, Call, Effect, Outcome, Ready
+from tautolog.core.node import CONTROLLERS, ITSELF, Answer, Call, Effect, Left, Outcome, Ready
 from tautolog.core.ports import Instant
 from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.leader import Leader
@@ -57,6 +59,8 @@ class _Broker:
     beaten_ms: int = 0
     """The last time at which a heartbeat or a registration ended, or could not be sent yet."""
     leaves: bool = False
+    may_stop: bool = False
+    """Whether the controller has permitted the stop."""
 
 
 class Lifecycles(Rule):
@@ -90,6 +94,8 @@ class Lifecycles(Rule):
             own.leaves |= body.want_shut_down
             if body.current_metadata_offset >= broker.metadata.end_offset:
                 node.fail("a heartbeat claims metadata that the broker has not applied", Guarantee.FENCED_BROKER)
+            if not body.want_fence and not broker.lifecycle._ready and broker.replicas.opening:
+                node.fail("the broker asks to be unfenced before its logs are open", Guarantee.FENCED_BROKER)
         claims_clean = isinstance(body, BrokerRegistrationRequest) and body.previous_broker_epoch >= 0
         if claims_clean and not broker.lifecycle._kept_data:
             node.fail("the broker claims a clean shutdown, but may have lost data", Guarantee.RECORDS_SURVIVE)
@@ -106,6 +112,7 @@ class Lifecycles(Rule):
             answer = outcome.message if isinstance(outcome, Answer) else None
             if getattr(answer, "error_code", answer) == ErrorCode.NOT_CONTROLLER:
                 node.fail(f"a {name} is not sent again to the next controller", Guarantee.PROGRESS)
+            own.may_stop |= getattr(answer, "should_shut_down", False)
             then(outcome)
 
         send(key, versions, body, ended, **options)
@@ -117,8 +124,10 @@ class Lifecycles(Rule):
         publish()
 
     def produced(self, node: Node, effect: Effect) -> None:
-        """Clients may connect only to a broker that the controller has unfenced."""
-        if type(effect) is Ready:
+        """Clients may connect only to a broker that the controller has unfenced. It stops only when others lead."""
+        if type(effect) is Left and node.broker.lifecycle.epoch >= 0 and not self._brokers[node].may_stop:
+            node.fail("the broker stops before the controller has moved its partitions", Guarantee.PROGRESS)
+        if type(effect) is Ready and _is_broker(node):
             known = node.broker.image.brokers.get(node.node_id)
             if known is None or known.fenced or known.incarnation_id != node.broker.lifecycle._incarnation_id:
                 node.fail("the broker serves clients before it is unfenced", Guarantee.FENCED_BROKER)
@@ -133,7 +142,7 @@ class Lifecycles(Rule):
 
     def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002  # the signature of a rule
         """The controller sees this client."""
-        if node.step != "receive" or (peer := arguments[0]).forwarder is None:
+        if node.step != "receive" or (peer := arguments[0]).forwarder in {None, ITSELF}:
             return
         if (arguments[1].key, peer.principal, peer.host) not in self._forwarded:
             text = f"a forwarded request arrives as that of {peer.principal} at {peer.host}, who has not sent it"
@@ -142,7 +151,7 @@ class Lifecycles(Rule):
     def look(self, node: Node) -> None:
         """No request is overdue, and the next heartbeat is not either."""
         broker, own = node.broker, self._brokers[node]
-        if not _has_run_its_timers(node):
+        if not _has_run_its_timers(node) or not _is_broker(node):
             return
         for sent in own.open:
             if node.now_ms > sent.deadline_ms + _SLACK_MS:
@@ -153,6 +162,10 @@ class Lifecycles(Rule):
         limit_ms = max(broker.config.get_int("broker.session.timeout.ms") // 3, lifecycle.RETRY_MS)
         if (silent_ms := node.now_ms - own.beaten_ms) > limit_ms + _SLACK_MS:
             node.fail(f"the broker has sent no heartbeat for {silent_ms} ms", Guarantee.PROGRESS)
+
+
+def _is_broker(node: Node) -> bool:
+    return "broker" in node.broker.config.get_list("process.roles")
 
 
 def _is_membership(body: Message) -> bool:
@@ -166,7 +179,8 @@ class _Member:
     since_ms: int = 0
     epoch: int = 0
     fetches: set[int] = attrs.field(factory=set)
-    fetched_ms: int = 0
+    installs: int = 0
+    """The fetched snapshots that wait for their sync."""
     heard_ms: dict[int, int] = attrs.field(factory=dict)
     stopped: bool = False
 
@@ -186,12 +200,11 @@ class Roles(Rule):
 
         def install(install: Callable[..., None], snapshot: Any, data: Any, then: Callable[[Any], None]) -> None:
             def installed(content: Any) -> None:
-                own.fetches.discard(0)
-                own.fetched_ms = node.now_ms
+                own.installs -= 1
                 then(content)
 
             install(snapshot, data, installed)
-            own.fetches.add(0)  # the wait for the sync of a snapshot counts as a fetch
+            own.installs += 1
 
         def stop(stop: Callable[[], None]) -> None:
             own.stopped = True
@@ -208,10 +221,7 @@ class Roles(Rule):
     def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:
         """A fetch ends, or arrives."""
         if node.step == "answered":
-            own = self._members[node]
-            if arguments[0] in own.fetches:
-                own.fetches.remove(arguments[0])
-                own.fetched_ms = now.monotonic_ms
+            self._members[node].fetches.discard(arguments[0])
         elif node.step == "receive" and arguments[0].listener == CONTROLLERS:
             body = arguments[1].body
             if type(body) is FetchSnapshotRequest:
@@ -228,17 +238,40 @@ class Roles(Rule):
         own.epoch = quorum.epoch
         if own.term != (role, quorum.voters):
             own.term, own.since_ms = (role, quorum.voters), now_ms
-        if own.stopped or not _has_run_its_timers(node):
+        if own.stopped:
             return
+        _check_applied(node)
         if isinstance(role, Leader):
+            if role._check is None or role._check.action is None:
+                node.fail(f"{what} leads, but no timer checks its majority", Guarantee.PROGRESS)
             heard = [now_ms if one == node.node_id else own.heard_ms.get(one, 0) for one in quorum.voters.ids]
             alone_ms = now_ms - max(sorted(heard)[(len(heard) - 1) // 2], own.since_ms)
-            if alone_ms > 3 * timing.fetch_timeout_ms + _SLACK_MS:  # it looks twice in this time
+            # It looks twice in this time.
+            if alone_ms > 3 * timing.fetch_timeout_ms + _SLACK_MS and _has_run_its_timers(node):
                 node.fail(f"{what} still leads after {alone_ms} ms without a majority", Guarantee.PROGRESS)
             return
         if quorum.is_voter and (role._timer is None or role._timer.action is None):
             node.fail(f"{what} is a voter, but no timer starts its next election", Guarantee.PROGRESS)
-        if isinstance(role, Follower) and role.leader_id != NOBODY and not role.leader_ended and not own.fetches:
-            idle_ms = now_ms - max(own.fetched_ms, own.since_ms)
-            if idle_ms > timing.request_timeout_ms + _SLACK_MS:
-                node.fail(f"{what} has not fetched the metadata for {idle_ms} ms", Guarantee.PROGRESS)
+        follows = isinstance(role, Follower) and role.leader_id != NOBODY and not role.leader_ended
+        if follows and not own.fetches and not own.installs and not _has_timer(node, role):
+            node.fail(f"{what} has a leader, but nothing starts its next fetch of the metadata", Guarantee.PROGRESS)
+
+
+def _has_timer(node: Node, owner: object, name: str = "") -> bool:
+    """Whether a method of this object waits for a timer."""
+    actions: Iterator[Any] = (timer.action for _, _, timer in node.broker.timers._heap)
+    return any(getattr(one, "__self__", None) is owner and name in {"", one.__name__} for one in actions)
+
+
+def _check_applied(node: Node) -> None:
+    """Committed metadata is applied, and a leader acts on it."""
+    quorum, applied, what = node.broker.quorum, node.broker.metadata.end_offset, f"controller {node.node_id}"
+    if quorum._applier is not None and quorum._applier.running:
+        return
+    if applied < quorum.high_watermark:
+        if not _has_timer(node, quorum, "_apply"):
+            node.fail(f"{what} does not apply the committed metadata from offset {applied} on", Guarantee.PROGRESS)
+    elif applied > quorum.high_watermark:
+        node.fail(f"{what} has applied metadata that is not committed", Guarantee.METADATA_SURVIVES)
+    elif quorum.leader is not None and not quorum.is_voter and quorum.log.voters.latest_offset < applied:
+        node.fail(f"{what} still leads, although its removal from the voters is committed", Guarantee.ONE_CONTROLLER)

@@ -3,8 +3,9 @@
 * A voter has one vote in an epoch. It gives it only to a candidate with a log as new as its own, and only when the vote is durable.
 * A candidate has the pre-votes of a majority. A leader has its votes, all committed metadata, and an epoch of its own.
 * A follower fetches only from a durable offset. The leader commits what a majority has synced, with a record of its own epoch.
-* The voters change one at a time. Records are dropped only for a durable snapshot.
-* The controller answers only when its records are committed.
+* A follower with another log or epoch is told so, and removes only what its leader lacks.
+* The voters change one at a time, and a new one has all committed records. Records are dropped only for a durable snapshot.
+* The controller answers only when its records are committed, and with an error if it could not write them.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 from tautolog.campaign.checks.confirmations import succeeded
-from tautolog.campaign.checks.logs import LogCopy
+from tautolog.campaign.checks.logs import Entry, LogCopy
 from tautolog.campaign.checks.observer import Asked, Node, Observer, Rule, around
 from tautolog.core.control import METADATA_TOPIC_ID
 from tautolog.core.messages import (
@@ -43,8 +44,10 @@ from tautolog.core.messages.remove_raft_voter import RemoveRaftVoterRequest
 from tautolog.core.messages.vote import VoteRequest, VoteResponse
 from tautolog.core.node import CONTROLLERS, Call
 from tautolog.core.quorum import state
+from tautolog.core.quorum.election import Election
 from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.leader import Leader
+from tautolog.core.quorum.records import ControlType, control_type, read_voters
 from tautolog.core.quorum.voters import Voters
 from tautolog.sim.guarantees import Guarantee
 
@@ -61,6 +64,11 @@ def _is_majority(voters: Voters, members: list[_Voter]) -> bool:
     return 2 * len({node_id for node_id, directory in members if voters.has(node_id, directory)}) > len(voters)
 
 
+def _is_elected(node: Node) -> None:
+    if not isinstance(node.broker.quorum.role, Election):
+        node.fail(f"controller {node.node_id} wins an election that is over", Guarantee.LEGAL_ELECTIONS)
+
+
 class Elections(Rule):
     """Counts the votes itself."""
 
@@ -74,6 +82,8 @@ class Elections(Rule):
         self._pre_votes: dict[int, list[_Voter]] = {}
         """The pre-votes that each node has got since it last was a candidate."""
         self._leaders: dict[int, Node] = {}
+        self._seen: set[tuple[int, _Voter]] = set()
+        """The candidacies that another voter has seen, by epoch."""
 
     def watch(self, node: Node) -> None:
         """Observe the changes of the role."""
@@ -82,6 +92,7 @@ class Elections(Rule):
 
     def _become_candidate(self, node: Node, become: Callable[[], None]) -> None:
         quorum = node.broker.quorum
+        _is_elected(node)
         if not _is_majority(quorum.voters, [_voter(node), *self._pre_votes.get(node.node_id, ())]):
             text = f"controller {node.node_id} begins epoch {quorum.epoch + 1} without the pre-votes of a majority"
             node.fail(text, Guarantee.LEGAL_ELECTIONS)
@@ -103,6 +114,7 @@ class Elections(Rule):
         candidate = self.observer.nodes.get(data.replica_id)
         if candidate and not data.pre_vote and _voter(candidate)[1] == data.replica_directory_id:
             self._is_durable(candidate, data.replica_epoch, data.replica_id)
+            self._seen.add((data.replica_epoch, _voter(candidate)))
 
     def answered(self, node: Node, asked: Asked, answer: VoteResponse) -> None:
         """Check a vote, and count it."""
@@ -132,7 +144,7 @@ class Elections(Rule):
     def _count(self, node: Node, epoch: int, candidate: int) -> None:
         self._is_durable(node, epoch, candidate)
         first = self._votes[epoch].setdefault(_voter(node), candidate)
-        if first != candidate and (first != node.node_id or self._leaders.get(epoch)):
+        if first != candidate and (first != node.node_id or (epoch, _voter(node)) in self._seen):
             text = f"controller {node.node_id} votes for {first} and for {candidate} in epoch {epoch}"
             node.fail(text, Guarantee.ONE_CONTROLLER)
         self._votes[epoch][_voter(node)] = candidate  # its own candidacy was lost before anybody saw it
@@ -150,6 +162,7 @@ class Elections(Rule):
     def _become_leader(self, node: Node, become: Callable[[list[int]], None], granted: list[int]) -> None:
         quorum = node.broker.quorum
         what = f"controller {node.node_id} leads in epoch {quorum.epoch}"
+        _is_elected(node)
         # A single voter needs no durable vote, so after a power cut it may have an epoch again that nobody has seen.
         if self._leaders.setdefault(quorum.epoch, node) is not node and len(quorum.voters) > 1:
             node.fail(f"{what}, which had another process as its leader", Guarantee.ONE_CONTROLLER)
@@ -174,7 +187,8 @@ class MetadataLog(Rule):
         """The epoch of each committed batch, by its end offset."""
         self._end = self._end_epoch = 0
         """The end of the committed metadata, and the epoch of the leader that has committed it."""
-        self._too_early: Node | None = None
+        self._wrong_change: tuple[Node, str] | None = None
+        """A fault of the plan changes the voters outside of a step, where nothing may raise."""
 
     def watch(self, node: Node) -> None:
         """Observe the log, its commits and the changes of the voters."""
@@ -184,6 +198,7 @@ class MetadataLog(Rule):
         def opened(open_log: Callable[[], Any]) -> Any:
             content = open_log()
             self._logs[node] = LogCopy(log, node.disk)
+            self._fits_its_snapshot(node)
             return content
 
         def append(append: Callable[..., None], data: Any, batches: Any, now: Any) -> None:
@@ -193,9 +208,11 @@ class MetadataLog(Rule):
             for entry in copy.appended(data, batches):
                 if isinstance(quorum.role, Leader) and entry.batch.is_control and copy.entries and voters.complete:
                     self._may_change_voters(node, copy, changed_at)
+                    self._new_voters_follow(node, entry, voters)
 
         around(quorum.log, "open", opened)
         around(log, "append", append)
+        around(quorum.log, "truncate", partial(self._truncate, node))
         around(quorum, "advance_high_watermark", partial(self._advance, node))
         around(quorum, "become_leader", partial(self._become_leader, node))
 
@@ -211,18 +228,52 @@ class MetadataLog(Rule):
         copy.follow()
         return copy
 
+    def _fits_its_snapshot(self, node: Node) -> None:
+        """A crash may have interrupted the change from an old log to a fetched snapshot."""
+        copy, snapshot = self._logs[node], node.broker.quorum.log.snapshot
+        last = copy.at(snapshot.offset - 1)
+        if (copy.end < snapshot.offset or (last and last.epoch != snapshot.epoch)) and not self.observer.damaged:
+            text = f"the metadata log does not continue its snapshot, which ends at offset {snapshot.offset}"
+            node.fail(text, Guarantee.METADATA_SURVIVES)
+
+    def _truncate(self, node: Node, truncate: Callable[[int], None], end_offset: int) -> None:
+        """A follower removes something, and only what its leader lacks."""
+        quorum, first = node.broker.quorum, self._log(node).at(end_offset)
+        leader, what = self.observer.nodes.get(quorum.leader_id), f"controller {node.node_id}"
+        if end_offset >= quorum.log.end_offset and not self.observer.damaged:
+            node.fail(f"{what} has another log than its leader, but removes nothing", Guarantee.PROGRESS)
+        if leader is not None and first is not None and leader in self._logs and not self.observer.damaged:
+            leads = isinstance(leader.broker.quorum.role, Leader) and leader.broker.quorum.epoch == quorum.epoch
+            if leads and self._logs[leader].has(first):
+                text = f"{what} removes the metadata at offset {end_offset}, which its leader has"
+                node.fail(text, Guarantee.METADATA_SURVIVES)
+        truncate(end_offset)
+
+    def _new_voters_follow(self, node: Node, entry: Entry, before: Voters) -> None:
+        """A voter that lacks committed records could not help to commit the next ones."""
+        quorum = node.broker.quorum
+        reported = self._reported.get((node, quorum.epoch), {})
+        for record in () if self.observer.damaged else entry.records:
+            for voter in read_voters(record) if control_type(record) == ControlType.KRAFT_VOTERS else ():
+                known = reported.get((voter.voter_id, voter.voter_directory_id), -1)
+                if voter.voter_id not in before and known < quorum.high_watermark:
+                    self._wrong_change = (
+                        node,
+                        f"node {voter.voter_id} becomes a voter, but its disk lacks committed metadata",
+                    )
+
     def _may_change_voters(self, node: Node, copy: LogCopy, changed_at: int) -> None:
         quorum = node.broker.quorum
         if copy.entries[-1].epoch != quorum.epoch or self.observer.damaged:
             return  # the first record of its epoch
         if changed_at >= quorum.high_watermark or quorum.log.epoch_at(quorum.high_watermark - 1) != quorum.epoch:
-            self._too_early = node  # a fault of the plan changes the voters outside of a step, where nothing may raise
+            text = "the voters change while an earlier change, or the first record of the leader, is not committed"
+            self._wrong_change = node, text
 
     def look(self, node: Node) -> None:
-        """Report a change of the voters that came too early."""
-        if self._too_early is not None:
-            text = "the voters change while an earlier change, or the first record of the leader, is not committed"
-            self._too_early.fail(text, Guarantee.METADATA_SURVIVES)
+        """Report a change of the voters that was wrong."""
+        if self._wrong_change is not None:
+            self._wrong_change[0].fail(self._wrong_change[1], Guarantee.METADATA_SURVIVES)
         if node in self._logs:
             self._log(node)
 
@@ -242,11 +293,13 @@ class MetadataLog(Rule):
             return
         wanted, follower = body.topics[0].partitions[0], self.observer.nodes.get(body.replica_state.replica_id)
         offset, own = wanted.fetch_offset, self._log(node)
-        if wanted.current_leader_epoch != quorum.epoch or follower is None or offset > own.end:
-            return
-        last = own.at(offset - 1)
-        if last is not None and last.epoch != wanted.last_fetched_epoch:
-            asked.notes[self] = last.epoch
+        last, snapshot, epoch = own.at(offset - 1), quorum.log.snapshot, wanted.last_fetched_epoch
+        known = last.epoch if last else snapshot.epoch if 0 < offset == snapshot.offset else epoch
+        if wanted.current_leader_epoch != quorum.epoch:
+            asked.notes[self] = f"of epoch {wanted.current_leader_epoch} may continue in epoch {quorum.epoch}"
+        elif known != epoch or not own.start <= offset <= own.end:
+            asked.notes[self] = f"may continue after offset {offset} of epoch {epoch}, which is not in the leader's log"
+        if self in asked.notes or follower is None:
             return
         voter = follower.node_id, wanted.replica_directory_id
         reported = self._reported.setdefault((node, quorum.epoch), {})
@@ -260,12 +313,11 @@ class MetadataLog(Rule):
                 node.fail(text, Guarantee.METADATA_SURVIVES)
 
     def answered(self, node: Node, asked: Asked, answer: FetchResponse) -> None:
-        """A follower whose log differs is told so."""
+        """A follower whose log or epoch differs is told so."""
         if self in asked.notes and answer.responses:
-            data, wanted = answer.responses[0].partitions[0], asked.body.topics[0].partitions[0]
+            data = answer.responses[0].partitions[0]
             if not data.error_code and data.diverging_epoch.end_offset < 0 and data.snapshot_id.end_offset < 0:
-                text = f"the metadata before offset {wanted.fetch_offset} has epoch {asked.notes[self]}, but a follower with"
-                node.fail(f"{text} epoch {wanted.last_fetched_epoch} there may continue", Guarantee.METADATA_SURVIVES)
+                node.fail(f"a follower of the metadata log {asked.notes[self]}", Guarantee.METADATA_SURVIVES)
 
     def _advance(self, node: Node, advance: Callable[[int], None], offset: int) -> None:
         quorum = node.broker.quorum
@@ -326,6 +378,24 @@ class ControllerAnswers(Rule):
     )
     reads_logs = False
 
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._unwritten: Asked | None = None
+        """The last request for which the log has refused records."""
+
+    def watch(self, node: Node) -> None:
+        """Notice the writes that fail."""
+
+        def write(write: Callable[..., Any], *arguments: Any) -> Any:
+            refusal = write(*arguments)
+            asked = node.request
+            # A broker sends the request of its own client again. A heartbeat has no error for this, and is repeated anyway.
+            if refusal is not None and asked is not None and asked.peer.listener == CONTROLLERS:
+                self._unwritten = None if type(asked.body) is broker_heartbeat.BrokerHeartbeatRequest else asked
+            return refusal
+
+        around(node.broker.controller, "write", write)
+
     def received(self, node: Node, asked: Asked) -> None:
         """Remember the end of the log. The request of another node depends on all of it, that of a client on what it adds."""
         asked.notes[self] = 0 if asked.peer.listener == CONTROLLERS else node.broker.quorum.log.end_offset
@@ -340,6 +410,8 @@ class ControllerAnswers(Rule):
         """They are committed."""
         epoch, end = asked.notes[self]
         quorum = node.broker.quorum
+        if asked is self._unwritten and succeeded(answer):
+            node.fail(f"{type(asked.body).__name__} is confirmed, but its write has failed", Guarantee.ADMIN_CHANGES)
         same_controller = epoch == quorum.epoch or asked.peer.listener == CONTROLLERS
         if quorum.high_watermark < end and same_controller and succeeded(answer):
             text = f"{type(asked.body).__name__} is confirmed, but the metadata below offset {end} is not committed"

@@ -103,7 +103,7 @@ class Topics(Keeper):
                 (creation(name, 1, dict([self.stream.pick(configs.WRONG[Resource.TOPIC])])), ErrorCode.INVALID_CONFIG),
                 (creating.CreateTopicsRequest(creation(name, 1, {}).topics * 2), ErrorCode.INVALID_REQUEST),
                 (growth(name, 2, None), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
-                (_move(name, 0, [1]), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+                (move(name, 0, [1]), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
                 (deletion(name).body, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
             ]
         )
@@ -118,8 +118,8 @@ class Topics(Keeper):
                 (growth(name, count - self.stream.below(2), None), ErrorCode.INVALID_PARTITIONS),
                 (growth(name, count + 2, [[1]]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
                 (growth(name, count + 1, [[99]]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
-                (_move(name, 0, self.stream.pick([[99], [], [1, 1]])), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
-                (_move(name, count, [1]), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+                (move(name, 0, self.stream.pick([[99], [], [1, 1]])), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
+                (move(name, count, [1]), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
                 (DeleteTopicsRequest([DeleteTopicState(name)] * 2, [name] * 2), ErrorCode.INVALID_REQUEST),
             ]
         )
@@ -143,7 +143,7 @@ class Topics(Keeper):
         index = self.stream.below(len(replicas))
         replicas[index] = self._replicas()
         after = subject.state._replace(replicas=tuple(replicas))
-        return Change(_move(subject.name, index, replicas[index]), after, unlucky=NO_BROKERS)
+        return Change(move(subject.name, index, replicas[index]), after, unlucky=NO_BROKERS)
 
     def _elect(self, subject: Subject) -> Change:
         indexes = list(range(len(subject.state.replicas)))
@@ -200,6 +200,7 @@ def growth(name: str, count: int, replicas: list[list[int]] | None) -> growing.C
     return growing.CreatePartitionsRequest([growing.CreatePartitionsTopic(name, count, assignments)], 30_000)
 
 
-def _move(name: str, index: int, replicas: list[int] | None) -> moving.AlterPartitionReassignmentsRequest:
+def move(name: str, index: int, replicas: list[int] | None) -> moving.AlterPartitionReassignmentsRequest:
+    """A request that moves a partition, or cancels its move."""
     topic = moving.ReassignableTopic(name, [moving.ReassignablePartition(index, replicas)])
     return moving.AlterPartitionReassignmentsRequest(topics=[topic])

@@ -1,0 +1,5 @@
+"""Drills: short runs of one part of the broker, after the run of a seed.
+
+A cluster with clients has time for a few elections and a few changes of each partition. Some decisions are wrong only after ten of them in
+the right order. A drill leaves out everything else, so it makes a hundred such changes in a tenth of the time of a seed.
+"""
