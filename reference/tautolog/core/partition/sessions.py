@@ -150,6 +150,7 @@ class Sessions:
         if session.by_id != by_id:
             return ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR
         _update(session, body)
+        session.epoch = 1 if epoch == LAST_EPOCH else epoch + 1  # also if it ends, because a fetch may still wait in it
         if len(session.wanted) > MOST_PARTITIONS:
             self._close(session)
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND
@@ -157,7 +158,6 @@ class Sessions:
             self._close(session)
             return Asked(self, _wanted(body, by_id=by_id), None, starts=False, by_id=by_id)
         self._touch(session, now_ms)
-        session.epoch = 1 if epoch == LAST_EPOCH else epoch + 1
         return Asked(self, session.wanted, session, starts=False, by_id=by_id)
 
     def open(self, wanted: dict[Key, Wanted], found: Found, now_ms: int, *, by_id: bool) -> int:

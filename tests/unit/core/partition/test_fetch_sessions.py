@@ -143,6 +143,14 @@ def test_waiting_fetch_fails_if_a_later_one_of_its_session_is_answered(broker):
     assert (first.error_code, first.session_id) == (ErrorCode.INVALID_FETCH_SESSION_EPOCH, session)
 
 
+def test_waiting_fetch_fails_if_a_later_one_empties_its_session(broker):
+    session = opened(broker, [("idle", 0, 0)])
+    assert incremental(broker, session, 1, max_wait_ms=600, token="first") is None
+    assert incremental(broker, session, 2, forgotten={"idle": [0]}).session_id == 0
+    broker.produce("idle", batch())
+    assert [answer.error_code for _, answer in broker.answers()] == [ErrorCode.INVALID_FETCH_SESSION_EPOCH]
+
+
 def test_session_keeps_the_topic_id_of_a_deleted_topic(broker):
     topic_id = broker.controller.topics["idle"].topic_id
     session = opened(broker, [(topic_id, 0, 0)], version=13)
