@@ -111,7 +111,7 @@ def _transactional(broker: Services, request: Request) -> list[tuple[TopicPartit
         known = broker.image.by_id.get(topic.topic_id)
         name = topic.name if known is None else known.name
         for data in topic.partition_data:
-            partition = broker.replicas.get(name, data.index)
+            partition = broker.replicas.open_now(name, data.index)  # as the append will
             if partition is None or not partition.leads or not data.records:
                 continue
             try:

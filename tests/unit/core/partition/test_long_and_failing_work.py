@@ -173,3 +173,15 @@ def test_wide_request_is_not_acknowledged_after_its_leader_has_changed():
     broker.wait(100)
     first, second, *_ = dict(broker.answers())["wide"].responses[0].partition_responses
     assert (first.error_code, second.error_code) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, 0)
+
+
+def test_transactional_batch_is_verified_also_if_its_request_opens_the_log(monkeypatch):
+    monkeypatch.setattr(slices, "BUDGET", 500)
+    broker = SmallBroker()
+    broker.controller.add("orders", 50)
+    assert broker.replicas.get("orders", 49) is None
+    data = batch(producer_id=7, producer_epoch=0, base_sequence=0, transactional=True)
+    broker.verification = Mock(**{"waits.return_value": False})
+    broker.produce("orders", data, index=49, transactional_id="writer")
+    assert broker.replicas.get("orders", 49).log_end_offset == 0
+    assert broker.verification.ask.call_args.args[0].partitions == [("orders", 49)]
