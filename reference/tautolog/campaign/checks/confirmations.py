@@ -38,6 +38,7 @@ from tautolog.core.messages import (
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.produce import ProduceRequest, ProduceResponse
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from tautolog.core.partition.flushes import NEVER
 from tautolog.core.partitioned import partition_of
 from tautolog.core.records.batch import Batch, parse
 from tautolog.core.records.errors import RecordsError
@@ -159,6 +160,18 @@ class ProducedRecords(Rule):
                 asked.leaving.append(partial(_is_durable, asked, replica, entry))
             if not self.observer.always and all(config.flush_messages == 1 for config in replica.configs):
                 _is_durable(asked, replica, entry)
+            elif not self.observer.always:
+                _is_flushed(replica, entry)
+
+
+def _is_flushed(replica: Replica, entry: Entry) -> None:
+    """Fewer records than `flush.messages` are confirmed and not synced. A sync for `flush.ms` holds no answer back."""
+    config = replica.log.config
+    if len(replica.configs) > 1 or config.flush_ms != NEVER or entry.epoch != replica.leader_epoch or replica.closed:
+        return
+    if not replica.is_durable(entry.end - config.flush_messages + 1):
+        text = f"offset {entry.base} is confirmed while {replica.durable_end} is not synced"
+        replica.fail(f"{text}, but flush.messages is {config.flush_messages}", Guarantee.DURABLE)
 
 
 def _has_same_records(replica: Replica, sent: Entry, stored: Entry) -> None:

@@ -31,6 +31,7 @@ from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequ
 from tautolog.core.messages.streams_group_heartbeat import StreamsGroupHeartbeatRequest
 from tautolog.core.messages.sync_group import SyncGroupRequest
 from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.transactions import transaction
 from tautolog.core.transactions.transaction import COMMITTED, DECIDED, State, Transaction
 from tautolog.sim.guarantees import Guarantee
 
@@ -232,15 +233,22 @@ class ProducerFences(Rule):
         super().__init__(observer)
         self._raised: dict[tuple[int, int], Transaction] = {}
         """The state after each request with which a producer has raised its own epoch. Only then it may come with the old one."""
+        self._taken_over: set[int] = set()
+        """The producer ids that a new producer has got. The producer with the id before has no claim to them."""
 
     def received(self, node: Node, asked: Asked) -> None:
-        """Compute the right errors. At the last epoch of a producer id they depend on when the next id arrives."""
+        """Compute the right errors. A producer that has used its last epoch may still ask for the id that has replaced its own."""
         body, coordinator = asked.body, node.broker.transactions
         name, *identity = _producer(body)
         state = coordinator.transactions.get(name)
         right: Right = ()
-        if state is not None and not state.exhausted and not 0 <= identity[0] == state.previous_producer_id:
-            right = self._right(body, asked.version, state, *identity)
+        if state is not None:
+            producer_id, epoch = identity
+            follows = producer_id == state.previous_producer_id and not state.epoch
+            follows = follows and state.producer_id not in self._taken_over
+            ends = isinstance(body, EndTxnRequest) and (producer_id, epoch + 1) == (state.producer_id, state.epoch)
+            if epoch < transaction.LAST_EPOCH or not (follows or ends):
+                right = self._right(body, asked.version, state, *identity)
         asked.notes[self] = right, state
 
     def _right(self, body: Any, version: int, state: Transaction, producer_id: int, epoch: int) -> Right:
@@ -253,6 +261,8 @@ class ProducerFences(Rule):
             return _FENCED if raised is None else (*_ACCEPTED, *_FENCED)  # the log does not have the last epoch
         if producer_id != state.producer_id:
             return _OTHER_ID
+        if epoch > transaction.LAST_EPOCH:
+            return _FENCED
         if isinstance(body, EndTxnRequest) and not (current and state.state is State.ONGOING):
             ended, raises = state.state not in {State.EMPTY, State.ONGOING}, version >= _NEW_EPOCH_SINCE
             if ended and (last and state.new_epochs if raises else current):
@@ -266,6 +276,8 @@ class ProducerFences(Rule):
         body, (_, before) = asked.body, asked.notes[self]
         name, *identity = _producer(body)
         after = node.broker.transactions.transactions.get(name)
+        if before is not None and before.exhausted and node.broker.producer_ids._waiting:  # noqa: SLF001  # no effect shows it
+            asked.notes[self] = (), before  # the state may change until the next producer id arrives
         if before is None or after is None or after is before:
             return
         begins = isinstance(body, InitProducerIdRequest) and after.state is State.EMPTY
@@ -280,6 +292,12 @@ class ProducerFences(Rule):
         name, producer_id, epoch = _producer(asked.body)
         sender = f"producer {producer_id} with epoch {epoch} of {name}"
         _check_answer(node, asked, asked.notes[self][0], answer, sender, Guarantee.FENCED_PRODUCER)
+        if name and isinstance(asked.body, InitProducerIdRequest | EndTxnRequest) and not answer.error_code:
+            if answer.producer_epoch > transaction.LAST_EPOCH:
+                text = f"{sender} gets epoch {answer.producer_epoch}, with which it cannot begin a transaction"
+                node.fail(text, Guarantee.PROGRESS)
+            if producer_id < 0 and not answer.producer_epoch:
+                self._taken_over.add(answer.producer_id)
 
 
 def _producer(body: Any) -> tuple[str, int, int]:

@@ -6,9 +6,9 @@ compares one subject with them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeAlias
 
 from tautolog.campaign.checks import Check, Running
 from tautolog.campaign.checks.logs import Committed, Entry, LogCopy
@@ -24,6 +24,9 @@ from tautolog.net.node import Fsync
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.steps import STEPS, BrokenInvariant
+
+Due: TypeAlias = tuple[str, int]
+"""Work that is due, as a sentence that stays the same while it is due, and the time in which it must be done."""
 
 
 def around(owner: Any, name: str, wrapper: Callable[..., Any]) -> None:
@@ -278,6 +281,10 @@ class Rule:
     def look(self, node: Node) -> None:
         """Called from time to time for each process, between steps."""
 
+    def due(self, node: Node) -> Iterable[Due]:  # noqa: ARG002  # most rules know of none
+        """The work of a process that is due. `progress` measures its time."""
+        return ()
+
     def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:
         """A step begins."""
 
@@ -334,7 +341,7 @@ class Observer(Check):
         self.always = fsync is Fsync.ALWAYS
         self.nodes: dict[int, Node] = {}
         self.committed: dict[TopicIdPartition, Committed] = {}
-        self.hooks: dict[str, list[Callable[..., None]]] = {}
+        self.hooks: dict[str, list[Callable[..., Any]]] = {}
         self.damaged = False
         self.latest_wall_ms = 0
         """The latest time of day that any broker has seen. What is not expired then, is expired nowhere."""

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import attrs
 
-from tautolog.campaign.checks.observer import Node, Observer, Replica, Rule, around
+from tautolog.campaign.checks.observer import Due, Node, Observer, Replica, Rule, around
 from tautolog.core.backlog import RETRY_MS
 from tautolog.core.controller import partitions
 from tautolog.core.errors import ErrorCode
@@ -38,9 +38,6 @@ _SLOW_SYNC_MS: Final = 60
 _EVERY_MS: Final = 250
 _LONGEST_REQUEST_MS: Final = 70_000
 """A forwarded request waits twice for the controller."""
-
-_Due: TypeAlias = tuple[str, int]
-"""Work that is due, as a sentence that stays the same while it is due, and the time in which it must be done."""
 
 
 @attrs.define
@@ -141,6 +138,7 @@ class Progress(Rule):
             if replica.leads:
                 due += ((f"{replica.name}: {text}", limit) for text, limit in _of_leader(replica, config))
         due += _of_waiting_requests(node, config)
+        due += (one for of_rule in self.observer.hooks["due"] for one in of_rule(node))
         earlier, clock.due = clock.due, {}
         for text, limit_ms in due:
             since_ms, longest_ms = earlier.get(text, (clock.working_ms, 0))
@@ -172,7 +170,7 @@ class Progress(Rule):
         if len(node.broker.fetches.waiting) > fetches:
             node.fail("a fetch still waits, although it was answered or its connection has ended", Guarantee.PROGRESS)
 
-    def _of_log(self, replica: Replica, config: Callable[[str], int]) -> Iterator[_Due]:
+    def _of_log(self, replica: Replica, config: Callable[[str], int]) -> Iterator[Due]:
         log, clock = replica.log, self._clocks[replica.node]
         if (replica.committed.topic, replica.committed.partition) in replica.node.broker.replicas.set_aside:
             return
@@ -190,15 +188,16 @@ class Progress(Rule):
         if log.config.flush_ms != NEVER and len(replica.configs) == 1 and not replica.is_durable(replica.end):
             yield f"offset {replica.durable_end} is not synced", max(log.config.flush_ms, 0)
 
-    def _of_folders(self, node: Node) -> Iterator[_Due]:
+    def _of_folders(self, node: Node) -> Iterator[Due]:
         clock = self._clocks[node]
         if clock.deleted and not clock.refused:  # after an error, the files stay until the next start
             with node.disk.without_faults():
-                names = node.disk.list("")
+                # a power cut can leave an empty folder
+                names = [name for name in node.disk.list("") if name.endswith("/") and node.disk.list(name[:-1])]
             clock.deleted = [one for one in clock.deleted if any(name.startswith(one) for name in names)]
             yield from ((f"the files of the deleted replica {folder} stay", 0) for folder in clock.deleted)
 
-    def _of_controller(self, node: Node, config: Callable[[str], int]) -> Iterator[_Due]:
+    def _of_controller(self, node: Node, config: Callable[[str], int]) -> Iterator[Due]:
         broker = node.broker
         quorum, image = broker.quorum, broker.controller.image
         log = quorum.log
@@ -256,7 +255,7 @@ def _has_expired_segment(replica: Replica) -> bool:
     return (too_old and len(log.segments) > 1) or 0 <= config.retention_bytes <= log.size_bytes - first.size
 
 
-def _of_leader(replica: Replica, config: Callable[[str], int]) -> Iterator[_Due]:
+def _of_leader(replica: Replica, config: Callable[[str], int]) -> Iterator[Due]:
     partition, brokers = replica.partition, replica.node.broker.image.brokers
     state = partition.in_sync
     if state is None or state.proposal is not None:
@@ -280,7 +279,7 @@ def _of_leader(replica: Replica, config: Callable[[str], int]) -> Iterator[_Due]
         yield f"all in-sync replicas have offset {replica.high_watermark}, but it is not committed", 0
 
 
-def _of_coordinators(node: Node, config: Callable[[str], int]) -> Iterator[_Due]:
+def _of_coordinators(node: Node, config: Callable[[str], int]) -> Iterator[Due]:
     broker, now_ms = node.broker, node.broker.now.wall_ms
 
     def can_write(journal: Any, name: str) -> bool:
@@ -311,7 +310,7 @@ def _of_coordinators(node: Node, config: Callable[[str], int]) -> Iterator[_Due]
             yield text, config("offsets.retention.check.interval.ms")
 
 
-def _of_rebalance(group: ClassicGroup) -> Iterator[_Due]:
+def _of_rebalance(group: ClassicGroup) -> Iterator[Due]:
     what, timeout_ms = f"group {group.group_id} in generation {group.generation}", group.rebalance_timeout_ms()
     for member in group.members.values():
         # A static member stays until its session ends.
@@ -321,7 +320,7 @@ def _of_rebalance(group: ClassicGroup) -> Iterator[_Due]:
             yield f"{what} waits for the SyncGroup of {member.member_id}", timeout_ms
 
 
-def _of_waiting_requests(node: Node, config: Callable[[str], int]) -> Iterator[_Due]:
+def _of_waiting_requests(node: Node, config: Callable[[str], int]) -> Iterator[Due]:
     for token, asked in node.asked.items():
         body = asked.body
         what = f"the {type(body).__name__} of connection {asked.peer.connection} at {asked.at_ms} has no answer"

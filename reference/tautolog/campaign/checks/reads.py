@@ -3,15 +3,20 @@
 * A fetch gets the next batches without a gap, and none above the high watermark or, with `read_committed`, the last stable offset.
 * It gets the aborted transactions that let it skip exactly the aborted batches.
 * A fetch that could get a record gets one, and does not go on waiting.
+* A session takes each epoch once, tells each new offset, and gives each partition its turn.
 * ListOffsets and OffsetForLeaderEpoch find the right offset. The end of a partition does not go back with a new leader (KIP-207).
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
+import attrs
+
 from tautolog.campaign.checks.logs import Entry
-from tautolog.campaign.checks.observer import Asked, Node, Observer, Replica, Rule
+from tautolog.campaign.checks.observer import Asked, Node, Observer, Replica, Rule, around
+from tautolog.core.api import list_offsets
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchResponse, PartitionData
 from tautolog.core.messages.list_offsets import (
@@ -23,15 +28,30 @@ from tautolog.core.messages.list_offsets import (
 from tautolog.core.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse
 from tautolog.core.messages.share_fetch import ShareFetchRequest, ShareFetchResponse
 from tautolog.core.node import CONTROLLERS
+from tautolog.core.partition.partition import Partition
 from tautolog.core.records.batch import batches, parse
+from tautolog.core.steps import finish
 from tautolog.sim.guarantees import Guarantee
 
 _READ_COMMITTED: Final = 1
+_FOLLOWERS_SINCE: Final = 11
 _IDS_SINCE: Final = 13
 _LATEST, _EARLIEST, _MAX_TIMESTAMP = -1, -2, -3
 
 _Positions: TypeAlias = dict[tuple[str | bytes, int], FetchPartition]
 """The partitions of a fetch, by the name or the id of their topic."""
+
+
+@attrs.define
+class _Session:
+    """`epoch` is that of the next request."""
+
+    positions: _Positions
+    epoch: int = 1
+    told: dict[tuple[str | bytes, int], tuple[int, int]] = attrs.field(factory=dict)
+    """The start offset and the high watermark in the last answer for each partition."""
+    passed_over: dict[tuple[str | bytes, int], int] = attrs.field(factory=dict)
+    """How many more answers may lack the records of each partition that has some."""
 
 
 class Fetches(Rule):
@@ -41,8 +61,8 @@ class Fetches(Rule):
 
     def __init__(self, observer: Observer) -> None:
         super().__init__(observer)
-        self._sessions: dict[tuple[Node, int], tuple[int, _Positions]] = {}
-        """The epoch of the next request of each session, and its positions."""
+        self._sessions: dict[tuple[Node, int], _Session] = {}
+        self._out_of_turn: set[Asked] = set()
 
     def received(self, node: Node, asked: Asked) -> None:
         """Find the positions from which this request reads."""
@@ -52,20 +72,27 @@ class Fetches(Rule):
         by_id = asked.version >= _IDS_SINCE
         positions: _Positions = {}
         if body.session_epoch > 0:
-            epoch, known = self._sessions.get((node, body.session_id), (0, {}))
-            if epoch != body.session_epoch:
+            session = self._sessions.get((node, body.session_id))
+            if session is None:
                 return
-            positions = known.copy()
-            self._sessions[node, body.session_id] = epoch + 1, positions
+            if session.epoch != body.session_epoch:
+                self._out_of_turn.add(asked)
+                return
+            positions = session.positions = session.positions.copy()
+            session.epoch += 1
         for topic in body.topics:
             positions |= {(topic.topic_id if by_id else topic.topic, part.partition): part for part in topic.partitions}
         for gone in body.forgotten_topics_data if body.session_epoch > 0 else ():
             for index in gone.partitions:
-                positions.pop((gone.topic_id if by_id else gone.topic, index), None)
+                key = gone.topic_id if by_id else gone.topic, index
+                positions.pop(key, None)
+                self._sessions[node, body.session_id].passed_over.pop(key, None)
         asked.notes[self] = positions, {replica: replica.end for replica in node.replicas.values()}
 
     def answered(self, node: Node, asked: Asked, answer: FetchResponse) -> None:
         """Compare each partition of the answer with the log."""
+        if asked in self._out_of_turn and not answer.error_code and answer.session_id:
+            node.fail(f"a fetch session takes its epoch {asked.body.session_epoch} out of turn", Guarantee.READS)
         if self not in asked.notes:
             return
         if answer.error_code:
@@ -73,7 +100,7 @@ class Fetches(Rule):
             return
         positions, _ = asked.notes[self]
         if asked.body.session_epoch == 0 and answer.session_id:
-            self._sessions[node, answer.session_id] = 1, positions
+            self._sessions[node, answer.session_id] = _Session(positions)
         by_id, committed = asked.version >= _IDS_SINCE, asked.body.isolation_level == _READ_COMMITTED
         parts = {
             (topic.topic_id if by_id else topic.topic, data.partition_index): data
@@ -82,19 +109,29 @@ class Fetches(Rule):
         }
         empty = not any(data.records for data in parts.values())
         _check_sizes(node, asked.body, positions, parts)
+        session = self._sessions.get((node, answer.session_id))
         for key, wanted in positions.items():
             replica, data = _replica(node, key), parts.get(key)
             if replica is None:
+                is_open = any(one.partition.topic_id == key[0] for one in node.replicas.values())
+                if by_id and data is not None and not data.error_code and not is_open:
+                    node.fail("a fetch of a deleted topic is served from the next one with its name", Guarantee.READS)
                 continue
+            if session is not None:
+                _check_session(replica, session, key, data, committed=committed)
             if data is not None and data.error_code:
                 _check_refusal(replica, wanted, data)
             elif data is None or (data.diverging_epoch.end_offset < 0 and data.preferred_read_replica < 0):
                 if data is not None:
+                    if not replica.leads and asked.version < _FOLLOWERS_SINCE:
+                        replica.fail(f"a follower serves a fetch of version {asked.version}", Guarantee.FENCED_BROKER)
                     _check_offsets(replica, wanted, data)
                     _check_records(replica, wanted.fetch_offset, data, committed=committed)
                 if empty and _readable(replica, wanted.fetch_offset, committed=committed):
                     text = f"a fetch at offset {wanted.fetch_offset} gets nothing, although there are records"
                     replica.fail(text, Guarantee.READS)
+            if data is not None and not data.error_code:
+                _check_divergence(replica, wanted, data)
 
     def look(self, node: Node) -> None:
         """A fetch that waits for any record has not missed one that its leader has appended."""
@@ -142,6 +179,35 @@ def _check_sizes(
             if size > limit and (total or parse(data.records or b"").size < size):
                 node.fail(f"a fetch gets {size} bytes of a partition, but has room for {limit}", Guarantee.READS)
             total += size
+
+
+def _check_session(
+    replica: Replica, session: _Session, key: tuple[str | bytes, int], data: PartitionData | None, *, committed: bool
+) -> None:
+    if data is not None:
+        session.told[key] = data.log_start_offset, data.high_watermark
+    elif session.told.get(key) != (replica.start, replica.high_watermark):
+        text = f"a fetch session is not told the start {replica.start} and the high watermark {replica.high_watermark}"
+        replica.fail(text, Guarantee.READS)
+    served = data is not None and (
+        data.records or data.error_code or data.diverging_epoch.end_offset >= 0 or data.preferred_read_replica >= 0
+    )
+    # Each partition that gets records moves behind this one. Only the first answer of a session moves none.
+    left = session.passed_over.pop(key, len(session.positions) + 1)
+    if not served and _readable(replica, session.positions[key].fetch_offset, committed=committed):
+        if not left:
+            replica.fail("a fetch session gets only the records of other partitions", Guarantee.PROGRESS)
+        session.passed_over[key] = left - 1
+
+
+def _check_divergence(replica: Replica, wanted: FetchPartition, data: PartitionData) -> None:
+    """A consumer learns it if the record before its position is another one than it has read (KIP-595)."""
+    last, diverges = replica.at(wanted.fetch_offset - 1), data.diverging_epoch.end_offset >= 0
+    if last is None or wanted.fetch_offset <= replica.start or not 0 <= wanted.last_fetched_epoch <= last.epoch:
+        return
+    if diverges == (wanted.last_fetched_epoch == last.epoch):
+        text = f"a fetch at offset {wanted.fetch_offset} after epoch {wanted.last_fetched_epoch} is told"
+        replica.fail(f"{text} {data.diverging_epoch}, but the record before has epoch {last.epoch}", Guarantee.READS)
 
 
 def _check_refusal(replica: Replica, wanted: FetchPartition, data: PartitionData) -> None:
@@ -240,6 +306,22 @@ class Lookups(Rule):
 
     requests = (ListOffsetsRequest, OffsetForLeaderEpochRequest)
 
+    def watch(self, node: Node) -> None:
+        """Ask each new leader for its end. Its followers fetch within a moment, so a client is seldom early enough."""
+
+        def placed(placed: Callable[[Partition], None], partition: Partition) -> None:
+            placed(partition)
+            replica = node.replica(partition.topic, partition.index)
+            if replica is None or partition.in_sync is None or self.observer.damaged:
+                return
+            wanted = ListOffsetsPartition(partition.index, -1, _LATEST)
+            body = ListOffsetsRequest(-1)
+            answer = finish(list_offsets._look_up(node.broker, 5, body, partition.topic, wanted))  # noqa: SLF001  # the handler would take a turn
+            if not answer.error_code:
+                _check_listed(replica, wanted, answer, committed=False)
+
+        around(node.broker.replicas.replication, "placed", placed)
+
     def answered(self, node: Node, asked: Asked, answer: Any) -> None:
         """An answer of a later step is not checked, because the log may have changed since the search."""
         if node.request is not asked:
@@ -261,15 +343,19 @@ class Lookups(Rule):
 
     @staticmethod
     def _check_epochs(node: Node, body: OffsetForLeaderEpochRequest, answer: OffsetForLeaderEpochResponse) -> None:
-        wanted = {
-            (topic.topic, part.partition): part.leader_epoch for topic in body.topics for part in topic.partitions
-        }
+        wanted = {(topic.topic, part.partition): part for topic in body.topics for part in topic.partitions}
         for topic in answer.topics:
             for part in topic.partitions:
                 replica = node.replica(topic.topic, part.partition)
-                if replica is None or part.error_code or part.end_offset < 0:
+                if replica is None or part.error_code:
                     continue
-                epoch = wanted[topic.topic, part.partition]
+                asked = wanted[topic.topic, part.partition]
+                epoch = asked.leader_epoch
+                if not replica.leads or asked.current_leader_epoch not in {-1, replica.leader_epoch}:
+                    text = f"OffsetForLeaderEpoch of epoch {asked.current_leader_epoch} is served by a broker"
+                    replica.fail(f"{text} that does not lead in it", Guarantee.FENCED_BROKER)
+                if part.end_offset < 0 and epoch != replica.leader_epoch:
+                    continue
                 lowest = max((entry.end for entry in replica.entries if entry.epoch <= epoch), default=0)
                 highest = min((entry.base for entry in replica.entries if entry.epoch > epoch), default=replica.end)
                 if not lowest <= part.end_offset <= max(highest, replica.start):

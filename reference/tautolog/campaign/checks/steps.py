@@ -9,10 +9,12 @@ from tautolog.campaign.checks.appends import Appends, Checksums
 from tautolog.campaign.checks.cleanup import Compaction, Recovery, Retention
 from tautolog.campaign.checks.confirmations import CoordinatorAnswers, ProducedRecords
 from tautolog.campaign.checks.controller import Decisions
+from tautolog.campaign.checks.copying import FollowerFetches, LeaderNews
 from tautolog.campaign.checks.deliveries import Deliveries
 from tautolog.campaign.checks.fences import MemberFences, ProducerFences
 from tautolog.campaign.checks.groups import GroupRecords, Members
 from tautolog.campaign.checks.journals import GroupChanges, Journals
+from tautolog.campaign.checks.markers import MarkerRequests
 from tautolog.campaign.checks.membership import Lifecycles, Roles
 from tautolog.campaign.checks.metadata import Publishing, VoterSets
 from tautolog.campaign.checks.observer import Observer
@@ -23,13 +25,19 @@ from tautolog.campaign.checks.progress import Progress
 from tautolog.campaign.checks.quorum import ControllerAnswers, Elections, MetadataLog
 from tautolog.campaign.checks.reads import Fetches, Lookups, ShareFetches
 from tautolog.campaign.checks.rebalances import ClassicRebalances, HandOvers, Reconciliation
+from tautolog.campaign.checks.refusals import Refusals
 from tautolog.campaign.checks.replication import Replication
+from tautolog.campaign.checks.terms import LeaderEpochs, Proposals
 from tautolog.campaign.checks.transactions import Transactions
 from tautolog.campaign.swarm.features import Mix
 
 RULES: Final = (
     Decisions,  # it notes the unclean elections
     Replication,  # the others use the committed records that it collects
+    LeaderEpochs,
+    Proposals,
+    FollowerFetches,
+    LeaderNews,
     Appends,
     Checksums,
     Retention,
@@ -41,7 +49,9 @@ RULES: Final = (
     ProducedRecords,
     CoordinatorAnswers,
     Sequences,
+    Refusals,
     Transactions,
+    MarkerRequests,
     Members,
     Journals,
     GroupChanges,

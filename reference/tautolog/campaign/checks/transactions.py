@@ -135,7 +135,12 @@ class Transactions(Rule):
         if new.state not in _NEXT[old.state if old else None]:
             text = f"transaction {name} goes from {old and old.state.title} to {new.state.title}"
             node.fail(text, Guarantee.ATOMIC_TRANSACTIONS)
-        if old is None or old.producer_id != new.producer_id:
+        if old is None:
+            return
+        if old.producer_id != new.producer_id:
+            if not old.exhausted:
+                text = f"transaction {name} gets another producer id, although {old.producer_id} has epochs left"
+                node.fail(text, Guarantee.FENCED_PRODUCER)
             return
         body = node.request and node.request.body
         ends = isinstance(body, EndTxnRequest) and body.transactional_id == name

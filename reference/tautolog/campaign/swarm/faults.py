@@ -156,6 +156,9 @@ class _Drawing:
 
     def faults(self) -> Iterator[Fault]:
         stream = self._stream
+        if self._mix.focus is Focus.MOVES:
+            yield from self._short_delays()
+            return
         alone: list[Scene] = [
             *[self._at_a_moment] * 4,
             self._outage,
@@ -403,6 +406,35 @@ class _Drawing:
         for _ in range(stream.between(1, 3)):
             pair = self._broker(), stream.pick([*self._brokers, "@brokers"])
             yield self._fault(trigger, stream.pick(self._links), *stream.pick([pair, pair[::-1]]))
+
+    def _short_delays(self) -> Iterator[Fault]:
+        """A whole plan in which the cluster stays available, because a client that waits for a timeout does little else."""
+        stream = self._stream
+        for pair in stream.some(list(combinations(self._brokers, 2)), 400_000):
+            yield Fault(self._first_ms, "latency", pair, self._last_ms - self._first_ms, stream.between(2, 8))
+        for _ in range(stream.between(30, 50)):
+            yield from self._short_delay(self._any_time())
+        for _ in range(stream.below(3)):
+            yield Fault(self._any_time(), "reset", (stream.pick(self._brokers), "@brokers"))
+        if stream.below(2):
+            yield Fault(self._any_time(), "kill", (self._broker(),), stream.between(1, 50))
+
+    def _short_delay(self, at_ms: int) -> Iterator[Fault]:
+        """One message between two brokers is late, or meets an error of the disk. No timeout ends, but a leader or a transaction may."""
+        stream = self._stream
+        event, kind, target = stream.pick(
+            [
+                *[("unreplicated", "stall", ("@node", "@follower"))] * 3,
+                ("handled:add-partitions-to-txn", "stall", ("@node", "@peer")),
+                *[("sent:add-partitions-to-txn", "stall", ("@node", "@peer"))] * 2,
+                *[("sent:write-txn-markers", "stall", ("@peer", "@node"))] * 4,
+                ("sent:write-txn-markers", "write-error", ("@node",)),
+                ("handled:end-txn", "write-error", ("@node",)),
+                ("sent:produce", "read-error", ("@node",)),
+            ]
+        )
+        trigger = self._trigger(at_ms, Moment(event, 1))
+        yield attrs.evolve(self._fault(trigger, kind, *target, for_ms=stream.between(50, 150)), amount=1)
 
     def _rolling_restart(self, at_ms: int) -> Iterator[Fault]:
         stream = self._stream

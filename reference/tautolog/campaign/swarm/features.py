@@ -99,9 +99,11 @@ class Focus(StrEnum):
     REPLICATION = "replication"
     QUORUM = "quorum"
     ADMIN = "admin"
+    MOVES = "moves"
+    """The brokers mostly stay up. Leaders move all the time, and single messages are late, while producers and consumers work."""
 
 
-_FOCUSES: Final = (*Focus, Focus.ANY, Focus.LOGS, Focus.GROUPS)
+_FOCUSES: Final = (*Focus, Focus.LOGS, Focus.GROUPS)
 """A focus with more code comes more often."""
 
 
@@ -139,6 +141,7 @@ _ODDS: Final = {
             Feature.SMALL_LIMITS: 25, Feature.LIVENESS: 25,
         },
     ),
+    Focus.MOVES: _Odds((3,), {Feature.LATE_SYNCS: 35, Feature.SMALL_LIMITS: 25, Feature.RACKS: 15}, rarer=20),
     Focus.QUORUM: _Odds(
         (3, 3, 3, 4, 5, 2),
         {Feature.ADMIN: 75, Feature.REASSIGNMENT: 40, Feature.SMALL_LIMITS: 40, Feature.LIVENESS: 25},
@@ -224,4 +227,5 @@ def draw_mix(
     chosen.discard(Feature.LATE_SYNCS)
     if fsync is not Fsync.ALWAYS:
         chosen.add(Feature.LATE_SYNCS)
-    return Mix(frozenset(chosen), brokers, seconds or 2 + timeout_ms // 200, timeout_ms, fsync, focus)
+    seconds = seconds or (3 if focus is Focus.MOVES else 2 + timeout_ms // 200)
+    return Mix(frozenset(chosen), brokers, seconds, timeout_ms, fsync, focus)

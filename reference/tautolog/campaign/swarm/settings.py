@@ -42,6 +42,8 @@ _LIMITS: Final[Mapping[tuple[str, ...], Sequence[int]]] = {
     ("transactions.transaction.LAST_EPOCH", "transactions.coordinator.LAST_EPOCH"): (6, 2),
 }
 """Constants of `tautolog.core`, with all names under which each is imported, and their tiny values."""
+_OF_PRODUCERS: Final = ("api.produce._WIDE", "api.produce._AT_ONCE", "transactions.transaction.LAST_EPOCH")
+"""These limits cost no steps, so each seed with a focus may have them."""
 
 
 def _draw(choices: Choices, values: Values) -> dict[str, str]:
@@ -196,9 +198,11 @@ def topic_configs(choices: Choices, mix: Mix, *, expiring: bool) -> dict[str, st
 def limits(choices: Choices, mix: Mix) -> dict[str, int]:
     """Draw the constants of the core that this run replaces, each with its tiny value."""
     chosen: dict[str, int] = {}
-    for names, values in _LIMITS.items() if Feature.SMALL_LIMITS in mix else ():
+    for names, values in _LIMITS.items():
+        if Feature.SMALL_LIMITS not in mix and (names[0] not in _OF_PRODUCERS or mix.focus is Focus.ANY):
+            continue
         stream = choices.stream(f"workload/{names[0]}")
-        if stream.below(2):
+        if stream.below(2) or (names[0] in _OF_PRODUCERS and mix.focus is Focus.MOVES and stream.below(2)):
             chosen |= dict.fromkeys(names, stream.pick(values))
     return chosen
 

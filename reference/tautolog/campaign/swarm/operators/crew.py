@@ -17,6 +17,7 @@ from tautolog.campaign.swarm.operators.members import Members
 from tautolog.campaign.swarm.operators.mistakes import Mistakes
 from tautolog.campaign.swarm.operators.offsets import Offsets, ShareOffsets
 from tautolog.campaign.swarm.operators.operator import Asker, Operator, Scene
+from tautolog.campaign.swarm.operators.pipelines import Pipelines
 from tautolog.campaign.swarm.operators.records import Records
 from tautolog.campaign.swarm.operators.rivals import OtherRival, Rival
 from tautolog.campaign.swarm.operators.sharers import Sharers
@@ -41,6 +42,7 @@ KINDS: Final[tuple[tuple[type[Operator], Feature, int, int], ...]] = (
     (Transactions, Feature.ADMIN, 150_000, 6),
     (Crowd, Feature.ADMIN, 200_000, 500),
     (Transactors, Feature.ADMIN, 150_000, 400),
+    (Pipelines, Feature.ADMIN, 100_000, 120),
     (Sharers, Feature.ADMIN, 120_000, 300),
     (Configs, Feature.ADMIN, 200_000, 10),
     (Tuning, Feature.ADMIN, 600_000, 5),
@@ -64,6 +66,14 @@ _OF_QUORUM: Final[Mapping[type[Operator], int]] = {
     Tuning: 300_000,
 }
 """The operators of a seed with the focus on the quorum. They keep the metadata log busy, so that a node that is away misses something."""
+
+_OF_FOCUS: Final[Mapping[tuple[type[Operator], Focus], int]] = {
+    (Pipelines, Focus.MOVES): 1_000_000,
+    (Pipelines, Focus.REPLICATION): 300_000,
+    (Pipelines, Focus.LOGS): 200_000,
+    (Transactors, Focus.MOVES): 1_000_000,
+}
+"""How many of a million seeds with a focus have an operator, also without its feature."""
 
 
 class _Node(ScriptClient):
@@ -109,6 +119,8 @@ class Crew:
             has_rival = kind is OtherRival and any(type(one) is Rival for one in self._operators)
             chosen = feature in self._mix and (own.happens(odds) or has_rival)
             chosen = chosen or kind.focus is self._mix.focus
+            if (kind, self._mix.focus) in _OF_FOCUS:
+                chosen = chosen or own.happens(_OF_FOCUS[kind, self._mix.focus])
             if chosen and (participants.wanted is None or host in participants.wanted):
                 self._operators.append(kind(self._scene, own))
                 script = partial(self._work, self._operators[-1], steps)
@@ -124,7 +136,9 @@ class Crew:
 
     def _work(self, operator: Operator, steps: int) -> Script[None]:
         pause_ms = 1000 * self._mix.seconds // steps
-        if isinstance(operator, Zombies):  # they send many requests, and each replica adds to the cost of one
+        if (
+            isinstance(operator, Zombies) and self._mix.focus is not Focus.MOVES
+        ):  # they send many requests, and each replica adds to the cost of one
             pause_ms *= self._mix.replicas
         while not self._participants.shared.quiet:
             yield from operator.step()

@@ -16,6 +16,7 @@ from tautolog.core.messages import vote
 from tautolog.core.messages.allocate_producer_ids import AllocateProducerIdsRequest
 from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest
 from tautolog.core.messages.broker_registration import BrokerRegistrationRequest
+from tautolog.core.messages.fetch import FetchRequest, ReplicaState
 from tautolog.core.quorum.member import TOPIC
 from tautolog.sim.clients.scripts import Script
 from tautolog.sim.guarantees import Guarantee
@@ -28,14 +29,30 @@ _LONG_LOG: Final = 2**30, 2**40
 """The last epoch and the end of a log that no voter refuses as too old."""
 
 
+def _of_followers(node: Broker) -> list[Row]:
+    """The first fetch of each follower's earlier process."""
+    sessions: dict[int, Any] = {}
+    for partition in node.replicas.partitions.values():
+        sessions |= partition.sessions
+    return [
+        (FetchRequest(replica_state=ReplicaState(node_id, session.broker_epoch - 1), session_epoch=0), 17)
+        for node_id, session in sessions.items()
+    ]
+
+
 class Stragglers(Operator):
     """It changes nothing, if the brokers are right."""
 
     name = "stragglers"
 
     def step(self) -> Script[None]:
-        """Send one request to the controller, and one to any voter."""
-        for brokers, rows in [(self.scene.controllers, self._of_brokers), (self.scene.serving, self._of_voters)]:
+        """Send one request to the controller, one to any voter, and one to any leader."""
+        scene = self.scene
+        for brokers, rows in [
+            (scene.controllers, self._of_brokers),
+            (scene.serving, self._of_voters),
+            (lambda: [one for one in scene.serving() if _of_followers(scene.node(one))], _of_followers),
+        ]:
             if not self.scene.has_logins and (candidates := brokers()):
                 broker = self.stream.pick(candidates)
                 node = self.scene.node(broker)

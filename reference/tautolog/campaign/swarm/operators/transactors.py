@@ -1,7 +1,8 @@
 """Plays two transactional producers that write one partition and commit offsets of one group, in any order.
 
 Meanwhile the same offsets are committed without a transaction, deleted and fetched. The producers are replaced, recover from errors, fall
-silent in a transaction, and use their earlier epochs. A marker comes a second time.
+silent in a transaction, and use their earlier epochs. A marker comes a second time. They give up a batch that is slow, and the
+partition moves while their transactions end.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import attrs
 
 from tautolog.campaign.swarm.operators.offsets import fetch_offsets
 from tautolog.campaign.swarm.operators.operator import Scene, error_of
+from tautolog.campaign.swarm.operators.topics import creation, deletion
 from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import offset_commit as plain
@@ -24,8 +26,9 @@ from tautolog.core.messages.end_txn import EndTxnRequest
 from tautolog.core.messages.init_producer_id import InitProducerIdRequest
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.messages.write_txn_markers import WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest
+from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
-from tautolog.core.records.record import build
+from tautolog.core.transactions import transaction
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import Script
 
@@ -57,10 +60,10 @@ class Transactors(Zombies):
 
     def __init__(self, scene: Scene, stream: Stream) -> None:
         super().__init__(scene, stream)
-        self._producers = [_Producer(f"{self.name}-{one}", stream.happens(600_000)) for one in (1, 2)]
+        self._producers = [
+            _Producer(f"{self.name}-{one}", stream.happens(odds)) for one, odds in [(1, 900_000), (2, 200_000)]
+        ]
         self._offset = 0
-        self._timestamp = 0
-        """All records have the same, because a sequence number may be used twice."""
 
     def step(self) -> Script[None]:
         """Let one producer act, or one that it has replaced."""
@@ -76,10 +79,18 @@ class Transactors(Zombies):
         roll = stream.below(100)
         if roll < 5 or producer.identity == _NOBODY:
             yield from self._init(broker, producer)
-        elif roll < 14:
+        elif producer.identity[1] == transaction.LAST_EPOCH and stream.happens(400_000):
+            yield from self._succeed(broker, producer)
+        elif len(topic.partitions[0].isr) > 1 and stream.happens(500_000):  # only this meets a move
+            yield from self._produce(broker, topic, producer)
+        elif roll < 10:
+            yield from self._succeed(broker, producer)
+        elif roll < 12:
+            yield from self._lose_topic(broker, producer)
+        elif roll < 18:
             yield from self.repeat()
-        elif roll < 38:
-            yield from self._produce(broker, topic.partitions[0].leader, producer)
+        elif roll < 42:
+            yield from self._produce(broker, topic, producer)
         elif roll < 60:
             yield from self._commit(broker, of_group, producer)
         elif roll < 78:
@@ -89,7 +100,7 @@ class Transactors(Zombies):
             yield from self._interfere(of_group)
         else:
             yield from self._race(of_group)
-        if roll >= 38 and stream.below(2):
+        if roll >= 42 and stream.below(2):
             yield from fetch_offsets(self, of_group, self.name, self.name, stable=stream.happens(400_000))
 
     def _act(self, producer: _Producer, broker: int, body: Any, since: int = 0, until: int = 99) -> Script[Any]:
@@ -97,36 +108,75 @@ class Transactors(Zombies):
         answer = yield from self.send(broker, body, since, until)
         if error_of(answer) in _FENCED and self.stream.happens(700_000):
             producer.earlier, producer.identity = producer.identity, _NOBODY
+            producer.commits = None
         return None if error_of(answer) else answer
 
     def _init(self, broker: int, producer: _Producer) -> Script[None]:
         known_as = self.stream.pick([_NOBODY, producer.identity, producer.identity, producer.earlier])
         body = InitProducerIdRequest(producer.name, self.stream.pick([1500, 1500, 200]), *known_as)
+        if self.stream.happens(300_000):  # both may wait for the same block of producer ids
+            yield from self.post(broker, body, lambda _: None, 3)
         if answer := (yield from self._act(producer, broker, body, 3)):
             producer.becomes(answer)
 
-    def _produce(self, broker: int, leader: int, producer: _Producer) -> Script[None]:
-        producer_id, epoch = producer.identity
+    def _succeed(self, broker: int, producer: _Producer) -> Script[None]:
+        """The producer or its successor takes the next epoch. Then the old identity tries to recover from an error."""
+        old = producer.identity
+        for known_as in (self.stream.pick([_NOBODY, _NOBODY, old]), old):
+            for _ in range(3):  # an open transaction must end first
+                answer = yield from self.send(broker, InitProducerIdRequest(producer.name, 1500, *known_as), 3)
+                if not error_of(answer):
+                    producer.becomes(answer)
+                if error_of(answer) != ErrorCode.CONCURRENT_TRANSACTIONS:
+                    break
+                yield 20
+
+    def _lose_topic(self, broker: int, producer: _Producer) -> Script[None]:
+        """A topic of the transaction is deleted before its end."""
+        name = f"{self.name}-lost"
+        yield from self.ask(broker, creation(name, 1, {}))
+        topics = [AddPartitionsToTxnTopic(name, [0])]
+        yield from self._act(
+            producer, broker, AddPartitionsToTxnRequest([], producer.name, *producer.identity, topics), 0, 3
+        )
+        yield from self.ask(broker, deletion(name).body)
+        yield from self._end(broker, producer)
+
+    def _produce(self, broker: int, topic: Topic, producer: _Producer) -> Script[None]:
+        (producer_id, epoch), leader = producer.identity, topic.partitions[0].leader
         if not producer.new_epochs and self.stream.happens(850_000):
             topics = [AddPartitionsToTxnTopic(self.name, [0])]
             yield from self._act(
                 producer, broker, AddPartitionsToTxnRequest([], producer.name, producer_id, epoch, topics), 0, 3
             )
-        if not self._timestamp and (node := self.scene.node(leader)) is not None:
-            self._timestamp = node.now.wall_ms
-        batch = build(
-            [(b"key", b"value")],
-            timestamp=self._timestamp,
-            producer_id=producer_id,
-            producer_epoch=epoch,
-            base_sequence=producer.sequence,
-            transactional=True,
-        )
-        data = TopicProduceData(self.name, partition_data=[PartitionProduceData(0, bytes(batch))])
-        versions = (12, 12) if producer.new_epochs else (3, 11)
-        if (yield from self._act(producer, leader, ProduceRequest(producer.name, -1, 1000, [data]), *versions)):
-            producer.sequence += 1
+        batch, sequence = self.batch(producer.identity, producer.sequence, transactional=True), producer.sequence
+        data = TopicProduceData(self.name, partition_data=[PartitionProduceData(0, batch)])
+        body, versions = ProduceRequest(producer.name, -1, 1000, [data]), (12, 12) if producer.new_epochs else (3, 11)
+
+        def written(answer: Any) -> None:
+            if not error_of(answer) and producer.identity == (producer_id, epoch):
+                producer.sequence = max(producer.sequence, sequence + 1)
+
+        slow = yield from self.is_slow(leader, body, written, *versions)
+        if producer.sequence > sequence:
             yield from self._mark_again(leader, producer)
+        if slow and self.stream.below(3):  # the answer of the coordinator may come after the marker
+            yield from self._end(broker, producer, commits=False)
+        elif slow:
+            yield from self.move(topic, leader_leaves=False)
+        elif len(topic.partitions[0].isr) > 1 and self.stream.happens(700_000):
+            yield from self._end(broker, producer)
+            yield from self._overtake_marker(topic, producer_id)
+
+    def _overtake_marker(self, topic: Topic, producer_id: int) -> Script[None]:
+        """If the marker is late, it finds another leader."""
+        yield 3
+        partition = self.leader_of(topic)
+        known = partition and partition.log.producers.producers.get(producer_id)
+        if known and known.current_txn_first_offset >= 0:
+            yield from self.move(topic, leader_leaves=True)
+        elif len(topic.partitions[0].replicas) < len(self.scene.ids[:3]):
+            yield from self.move(topic)
 
     def _mark_again(self, leader: int, producer: _Producer) -> Script[None]:
         """Sometimes repeat the marker of the last transaction, as its coordinator does after a lost answer."""
@@ -144,8 +194,8 @@ class Transactors(Zombies):
         body = committing.TxnOffsetCommitRequest(producer.name, self.name, *producer.identity, topics=topics)
         yield from self._act(producer, of_group, body, *((5, 5) if producer.new_epochs else (0, 4)))
 
-    def _end(self, broker: int, producer: _Producer) -> Script[None]:
-        commits = self.stream.happens(650_000)
+    def _end(self, broker: int, producer: _Producer, *, commits: bool = True) -> Script[None]:
+        commits = commits and self.stream.happens(650_000)
         body = EndTxnRequest(producer.name, *producer.identity, commits)
         answer = yield from self._act(producer, broker, body, *((5, 5) if producer.new_epochs else (0, 4)))
         if answer and producer.new_epochs:

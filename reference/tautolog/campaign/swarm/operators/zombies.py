@@ -7,15 +7,21 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from copy import deepcopy
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from tautolog.campaign.swarm.features import Focus
 from tautolog.campaign.swarm.operators.operator import Operator, Scene
 from tautolog.campaign.swarm.operators.topics import creation
 from tautolog.core.journal import coordinator_of
+from tautolog.core.messages import alter_partition_reassignments as moving
 from tautolog.core.messages._base import Message
+from tautolog.core.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.core.partition.partition import Partition
+from tautolog.core.records.batch import parse
+from tautolog.core.records.codecs import Codec, packed
+from tautolog.core.records.record import build
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import Script
 
@@ -25,11 +31,15 @@ _REMEMBERED: Final = 12
 class Zombies(Operator):
     """Remembers its last requests, to send them again."""
 
-    focus = Focus.GROUPS
+    focus: ClassVar[Focus | None] = Focus.GROUPS
+    partitions: ClassVar[int] = 1
+    """Those of its own topic."""
 
     def __init__(self, scene: Scene, stream: Stream) -> None:
         super().__init__(scene, stream)
         self._sent: list[tuple[int, Message, int]] = []
+        self._timestamp = 0
+        """All records have the same, because a sequence number may be used twice."""
 
     def image(self) -> Image | None:
         """The metadata of any broker. Reading its memory saves the steps of a request."""
@@ -44,23 +54,92 @@ class Zombies(Operator):
         return (yield from self.coordinator(key, int(topic != OFFSETS_TOPIC)))
 
     def own_topic(self) -> Script[Topic | None]:
-        """The topic with the name of this operator, if its one partition has a leader. Create it if it is missing."""
+        """The topic with the name of this operator, if its partitions have leaders. Create it if it is missing."""
         image = self.image()
         topic = image.topics.get(self.name) if image else None
         if topic is None:
-            yield from self.ask(self.any_broker(), creation(self.name, 1, {"cleanup.policy": "delete"}))
+            yield from self.ask(self.any_broker(), self.creation())
         # a copy, because the broker changes its image while the caller waits for answers
-        return deepcopy(topic) if topic is not None and topic.partitions[0].leader > 0 else None
+        return deepcopy(topic) if topic is not None and all(state.leader > 0 for state in topic.partitions) else None
+
+    def leader_of(self, topic: Topic, index: int = 0) -> Partition | None:
+        """A partition in the memory of its leader."""
+        node = self.scene.node(topic.partitions[index].leader)
+        return None if node is None else node.replicas.get(topic.name, index)
+
+    def topic_configs(self) -> dict[str, str]:
+        """Choose the configs of its own topic."""
+        return {"cleanup.policy": "delete"}
+
+    def creation(self) -> Message:
+        """The request that creates its own topic."""
+        return creation(self.name, self.partitions, self.topic_configs())
+
+    def batch(self, identity: tuple[int, int], sequence: int, *, transactional: bool = False) -> bytes:
+        """One record of a producer. Some batches are compressed, because the broker checks such a request in turns."""
+        if not self._timestamp:
+            node = self.scene.node(self.any_broker())
+            self._timestamp = 1 if node is None else node.now.wall_ms
+        batch = build(
+            [(b"key", b"value")],
+            timestamp=self._timestamp,
+            producer_id=identity[0],
+            producer_epoch=identity[1],
+            base_sequence=sequence,
+            transactional=transactional,
+        )
+        return bytes(packed(batch, parse(batch), Codec.gzip)[0] if self.stream.happens(250_000) else batch)
+
+    def move(self, topic: Topic, index: int = 0, *, leader_leaves: bool | None = None) -> Script[None]:
+        """Ask for a new leader epoch of a partition, and go on before it begins. A replica is removed, or a follower is elected."""
+        state, stream = topic.partitions[index], self.stream
+        followers = [one for one in state.isr if one != state.leader]
+        if not followers:
+            return
+        controller = stream.pick(self.scene.controllers() or self.scene.ids)
+
+        def reassignment(replicas: list[int]) -> Message:
+            topics = [moving.ReassignableTopic(topic.name, [moving.ReassignablePartition(index, replicas)])]
+            return moving.AlterPartitionReassignmentsRequest(topics=topics)
+
+        # With fewer than two replicas, one broker that loses its data would lose acknowledged records.
+        if len(followers) > 1 and stream.below(5):
+            leader_leaves = stream.happens(200_000) if leader_leaves is None else leader_leaves
+            leaving = state.leader if leader_leaves else stream.pick(followers)
+            body = reassignment([one for one in state.isr if one != leaving])
+        else:
+            wanted = dict.fromkeys([stream.pick(followers), *state.replicas, *self.scene.ids])
+            yield from self.ask(controller, reassignment(list(wanted)[:3]))
+            body = ElectLeadersRequest(0, [TopicPartitions(topic.name, [index])])
+        yield from self.ask(controller, body, then=_ignore)
 
     def send(self, broker: int, body: Message, since: int = 0, until: int = 99) -> Script[Any]:
         """Send a request, and return its answer or a `Failure`."""
         version = self._remember(broker, body, since, until)
         return (yield from self.ask(broker, body, version, version))
 
-    def post(self, broker: int, body: Message, then: Callable[[Any], None], since: int = 0) -> Script[None]:
+    def post(
+        self, broker: int, body: Message, then: Callable[[Any], None], since: int = 0, until: int = 99
+    ) -> Script[None]:
         """Send a request, and go on. `then` gets its answer or a `Failure`."""
-        version = self._remember(broker, body, since, 99)
+        version = self._remember(broker, body, since, until)
         yield from self.ask(broker, body, version, version, then=then)
+
+    def is_slow(
+        self, broker: int, body: Message, then: Callable[[Any], None], since: int = 0, until: int = 99
+    ) -> Script[bool]:
+        """Post a request, and return whether it has no answer after a moment. Then a fault holds it or a message that it needs."""
+        answers = []
+
+        def answered(answer: Any) -> None:
+            answers.append(answer)
+            then(answer)
+
+        yield from self.post(broker, body, answered, since, until)
+        for pause_ms in (8, 30):
+            if not answers:
+                yield pause_ms
+        return not answers
 
     def _remember(self, broker: int, body: Message, since: int, until: int) -> int:
         version = self.version(type(body), since, until)
@@ -75,4 +154,4 @@ class Zombies(Operator):
 
 
 def _ignore(_answer: Any) -> None:
-    """Nobody waits for the answer to a late copy."""
+    """Nobody waits for this answer."""
