@@ -50,6 +50,10 @@ class Checkpoint(NamedTuple):
             snapshot=snapshot,
         )
 
+    def voids(self, snapshot: int) -> bool:
+        """If the checkpoint knows no producers, earlier snapshots are from records that the log has given up."""
+        return self.snapshot < 0 < self.recovery_point and snapshot <= self.recovery_point
+
     def encode(self) -> bytes:
         """Return the content of the file."""
         lines = [f"version {_VERSION}\n"]

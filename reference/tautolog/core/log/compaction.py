@@ -172,7 +172,7 @@ class Cleaner:
             if end <= dirty_from:
                 continue
             yield FILE
-            for _, batch, chunk in segment.walk(dirty_from):
+            for batch, chunk in segment.verified(dirty_from, skip_damaged=True):  # the rewrite stops at such a batch
                 yield RECORD + bytes_cost(batch.size)
                 mapped_to = batch.next_offset
                 if not batch.is_control and not self._producers.was_aborted(batch):

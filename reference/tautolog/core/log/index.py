@@ -12,6 +12,7 @@ from __future__ import annotations
 import sys
 from array import array
 from bisect import bisect_left, bisect_right
+from functools import partial
 from operator import lt
 from struct import Struct
 from typing import Final
@@ -130,6 +131,12 @@ class TimeIndex:
     def last(self) -> tuple[int, int]:
         """The last pair (timestamp, relative offset), or (-1, 0)."""
         return _TIME.unpack_from(self._raw, len(self._raw) - TIME_ENTRY) if self._raw else (-1, 0)
+
+    def last_up_to(self, relative_offset: int) -> tuple[int, int]:
+        """The same for the entries that are not above an offset."""
+        entry = partial(_TIME.unpack_from, self._raw)
+        count = bisect_right(range(0, len(self._raw), TIME_ENTRY), relative_offset, key=lambda at: entry(at)[1])
+        return entry((count - 1) * TIME_ENTRY) if count else (-1, 0)
 
     def append(self, timestamp: int, relative_offset: int) -> None:
         """Add the largest timestamp so far, if it is larger than the last entry."""

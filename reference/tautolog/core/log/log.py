@@ -338,9 +338,12 @@ class Log:
         """The offset after the batches of the last `read` that returned some."""
         return self._reader.read_end
 
-    def batches(self, from_offset: int) -> Iterator[tuple[Batch, Buffer]]:
-        """Yield all batches from the one that contains `from_offset`, each with the buffer for `batch.position`."""
-        return self._reader.batches(from_offset)
+    def batches(self, from_offset: int, *, skip_damaged: bool = False) -> Iterator[tuple[Batch, Buffer]]:
+        """Yield all batches from the one that contains `from_offset`, each with the buffer for `batch.position`.
+
+        Unlike `read`, this verifies their checksums (`Segment.verified`).
+        """
+        return self._reader.batches(from_offset, skip_damaged=skip_damaged)
 
     def batch_at(self, offset: int) -> Batch | None:
         """Return the header of the batch that contains `offset`, or of the next one."""
@@ -394,8 +397,11 @@ class Log:
                 self._when_durable(then)
             return
         segment, _, end = self._reader.find_end(offset, self.start_offset)
+        self._rounds.stop()
         self._planned = None
+        self._cleaned_to = min(self._cleaned_to, end)  # or after a crash, the next records would count as cleaned
         self._snapshots.write(end, self._producers_at(end))
+        self.producers.changed = True  # the newest snapshot is not that of the end, and the log may keep its end
         self._write_checkpoint(self._written.scanning_from(segment.base_offset, snapshot=end))
 
         before = self.end_offset, self.epochs.latest
@@ -426,7 +432,10 @@ class Log:
         self._rounds.stop()
         self._planned = None
         segment, position, end = self._reader.find_end(offset, self.start_offset)
-        producers = self._producers_at(end)
+        producers, largest = self._producers_at(end), segment.largest_before(position)
+        # First, because if the disk kept such a snapshot, it would later pass for one of the new batches.
+        self.producers.changed |= self._snapshots.newest > end
+        self._snapshots.remove_above(end)
         self._reader.forget()
         kept = self._segments.index(segment) + 1 if end > self.start_offset else 0  # an empty log has no segments
         before = self.end_offset
@@ -442,11 +451,11 @@ class Log:
                 self._storage.truncate(segment.log_path, position)
                 self.size_bytes -= segment.size - position
                 self.end_offset = end
-                segment.cut(position, end)
+                segment.cut(position, end, largest)
         finally:
             if self.end_offset < before:
                 self._shortened(end, producers)
-        if not kept and self.recovery_point < end:  # a recovery would need batches of the removed segments
+        if not kept and self._written.segment < end:  # a recovery would need batches of the removed segments
             self._write_checkpoint(self._scanning_from(end, lambda: producers))
         self._snapshots.remove_old(self.end_offset, self._written.snapshot)
 
@@ -463,7 +472,6 @@ class Log:
         producers.changed |= self._snapshots.newest >= 0  # also if all producers have expired since that snapshot
         if end > planned_end:
             self.producers = finish(replay_producers(self._storage, self.folder, self._segments, end, self._written))
-            self._snapshots.remove_old(end, self._written.snapshot)
 
     def _scanning_from(self, base: int, states: Callable[[], ProducerStates]) -> Checkpoint:
         """Return a checkpoint that needs no segment below `base`, and save the `states` of the producers there (KIP-360).

@@ -67,9 +67,9 @@ def newest(segments: Sequence[Segment], start_offset: int) -> Steps[TimestampOff
         if best and timestamp == best.timestamp and segment.base_offset > best.offset:
             continue
         yield FILE
-        # if the log starts inside this segment, the largest timestamp may be below the start: then search all batches
-        cut = segment.base_offset < start_offset
-        for _, batch, chunk in segment.walk(start_offset) if cut else islice(segment.walk(offset), 1):
+        # the largest timestamp may be below the start of the log, or in a batch that the cleaner has emptied: then search all batches
+        largest = [] if segment.base_offset < start_offset else list(islice(segment.walk(offset), 1))
+        for _, batch, chunk in largest if largest and largest[0][1].record_count else segment.walk(start_offset):
             yield RECORD + bytes_cost(batch.size) + mend(chunk, batch)
             least = 0 if best is None else best.timestamp + (batch.base_offset > best.offset)
             if batch.max_timestamp >= least:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator
+from itertools import chain
 from struct import Struct
 from typing import Final
 from weakref import ref
@@ -163,7 +164,7 @@ class Reader:
             return segment, segment.size, offset
         return segment, found[0], max(min(found[1].base_offset, offset), start_offset)
 
-    def batches(self, from_offset: int) -> Iterator[tuple[Batch, Buffer]]:
+    def batches(self, from_offset: int, *, skip_damaged: bool) -> Iterator[tuple[Batch, Buffer]]:
         """Yield all batches from the one that contains `from_offset`, each with the buffer for `batch.position`.
 
         The caller may pause. If the segments have changed meanwhile, the next offset is searched again.
@@ -171,7 +172,8 @@ class Reader:
         version = None
         while version != self.version:
             version, start = self.version, from_offset
-            for _, batch, chunk in (found for segment in self.segments_from(start) for found in segment.walk(start)):
+            walks = (segment.verified(start, skip_damaged=skip_damaged) for segment in self.segments_from(start))
+            for batch, chunk in chain.from_iterable(walks):
                 from_offset = batch.next_offset
                 yield batch, chunk
                 if version != self.version:

@@ -53,7 +53,7 @@ def replay_producers(
     for offset in reversed(offsets_of(storage.list(folder), SNAPSHOT)):
         path = file_name(folder, offset, SNAPSHOT)
         current_to = max(offset, point.recovery_point) if offset == point.snapshot else offset
-        usable = offset <= end_offset and current_to >= first
+        usable = offset <= end_offset and current_to >= first and not point.voids(offset)
         if usable and (yield from states.loading(storage.read(path, 0, storage.size(path)))):
             snapshot = offset
             break
@@ -61,7 +61,7 @@ def replay_producers(
     if point.snapshot == snapshot and point.recovery_point <= end_offset:
         from_offset = max(from_offset, point.recovery_point)
     for segment in segments[max(bisect_right(starts, from_offset) - 1, 0) :]:
-        for _, batch, chunk in segment.walk(from_offset):
+        for batch, chunk in segment.verified(from_offset, skip_damaged=True):  # or the log could never be opened
             if batch.last_offset >= end_offset:
                 break
             if batch.base_offset >= from_offset:
@@ -100,8 +100,8 @@ class Recovery:
         bases = offsets_of(names, LOG)
         self.checkpoint = known or Checkpoint()
         self.start_offset = self.checkpoint.start_offset
-        if known is None and bases:
-            self.start_offset = self._start_without_checkpoint(bases[0], names)
+        if known is None:
+            self.start_offset = self._start_without_checkpoint(bases[0] if bases else 0, names)
         # The batches after the recovery point change the producers, even if they are below the start.
         needed_from = self.start_offset if known is None else min(self.start_offset, known.segment)
         self._remove_void_snapshots(names)
@@ -179,12 +179,9 @@ class Recovery:
         return []
 
     def _remove_void_snapshots(self, names: list[str]) -> None:
-        """If the checkpoint knows no producers, earlier snapshots are from records that the log has given up."""
-        if self.checkpoint.snapshot < 0 < self.checkpoint.recovery_point:
-            for offset in offsets_of(names, SNAPSHOT):
-                if offset <= self.checkpoint.recovery_point:
-                    self._storage.remove(file_name(self._folder, offset, SNAPSHOT))
-                    names.remove(f"{offset:020d}{SNAPSHOT}")
+        for offset in filter(self.checkpoint.voids, offsets_of(names, SNAPSHOT)):
+            self._storage.remove(file_name(self._folder, offset, SNAPSHOT))
+            names.remove(f"{offset:020d}{SNAPSHOT}")
 
     def _find_segments(self, bases: list[int], names: list[str], needed_from: int) -> Work:
         indexed, kept = set(offsets_of(names, INDEX)) & set(offsets_of(names, TIMEINDEX)), set(bases)
@@ -289,6 +286,8 @@ class Recovery:
             self.scanned_bytes += segment.size - position
             if segment.size > position:
                 self._storage.mark_dirty(segment.log_path)  # answers about this data must wait for a sync
+            if not segment.size:
+                self._storage.mark_dirty(segment.log_path)  # the next append does not sync the name of an old file
             if why:
                 self._truncate(index, size, why)
                 return
@@ -303,7 +302,7 @@ class Recovery:
                 if not end <= batch.base_offset <= batch.last_offset <= highest:
                     return f"offset {batch.base_offset} follows {end - 1}"
                 mend(chunk, batch)
-                if batch.leader_epoch > epochs.latest:
+                if batch.leader_epoch != epochs.latest:  # older, if the file has epochs of a log that was given up
                     epochs.assign(batch.leader_epoch, batch.base_offset)
                 if batch.producer_id >= 0 and batch.base_offset >= states_from:
                     producers.observe(batch, chunk)

@@ -1,6 +1,6 @@
 """Reads the batches of a segment file in order, from one position to another, in large pieces.
 
-Recovery also verifies the checksums (`verify`). Other callers rely on recovery. Bytes that are not a batch raise a
+Recovery and the cleaner also verify the checksums (`verify`). Bytes that are not a batch raise a
 `RecordsError` with the reason.
 """
 

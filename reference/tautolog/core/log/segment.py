@@ -17,7 +17,7 @@ from tautolog.core.log.index import OFFSET_ENTRY, TIME_ENTRY, OffsetIndex, TimeI
 from tautolog.core.log.scan import scan
 from tautolog.core.messages._base import Buffer
 from tautolog.core.ports import Storage, StorageError
-from tautolog.core.records.batch import HEADER, HEADER_SIZE, MAGIC, Batch
+from tautolog.core.records.batch import HEADER, HEADER_SIZE, MAGIC, Batch, check
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.timestamps import DAY_MS, doubtful, mend
 from tautolog.core.slices import FILE, RECORD, Work
@@ -350,6 +350,26 @@ class Segment:
         except RecordsError as error:
             raise StorageError(f"{self.log_path} is damaged after position {start}: {error}") from None
 
+    def verified(self, offset: int, *, skip_damaged: bool) -> Iterator[tuple[Batch, Buffer]]:
+        """`walk` for a caller that builds state from the batches, so their checksums must be right.
+
+        A batch with a wrong one is read again. If the disk returns the same bytes, it is damaged for good, and may be skipped.
+        Otherwise this raises `StorageError`.
+        """
+        for position, batch, chunk in self.walk(offset):
+            if check(chunk, batch.position, batch):
+                yield batch, chunk
+                continue
+            again = self._storage.read(self.log_path, position, batch.size)
+            header = Batch(0, *HEADER.unpack_from(again))
+            problem = f"{self.log_path} has a wrong checksum at position {position}"
+            if header.size == batch.size and check(again, 0, header):
+                yield header, again
+            elif skip_damaged and again == chunk[batch.position : batch.position + batch.size]:
+                self._report("error", f"{problem}: the batch is skipped")
+            else:
+                raise StorageError(problem)
+
     def entry_is_right(self, position: int, relative_offset: int) -> bool:
         """Return whether an index entry is right: a batch at `position` ends with `relative_offset`."""
         header = self._storage.read(self.log_path, position, HEADER_SIZE)
@@ -358,19 +378,25 @@ class Segment:
         base_offset, magic, delta = _ENTRY.unpack_from(header)
         return bool(magic == MAGIC and base_offset + delta - self.base_offset == relative_offset)
 
-    def cut(self, position: int, offset: int) -> None:
-        """Update the segment after its file was truncated to `position`. The next offset is `offset`."""
+    def largest_before(self, position: int) -> tuple[int, int]:
+        """Return `largest` of the batches before `position`. A truncation reads it first, because a later error would leave a wrong one."""
         self.load()
+        start, tip = self.index.position_before(position - 1, MAX_RELATIVE_OFFSET)
+        timestamp, relative = self.times.last_up_to(tip)
+        offset = self.base_offset + relative
+        for _, batch, chunk in scan(self._storage, self.log_path, start, position, verify=False):
+            mend(chunk, batch)
+            if batch.max_timestamp > timestamp:
+                timestamp, offset = batch.max_timestamp, batch.last_offset
+        return timestamp, offset
+
+    def cut(self, position: int, offset: int, largest: tuple[int, int]) -> None:
+        """Update the segment after its file was truncated to `position`. The next offset is `offset`."""
         self.complete, self._files_in_doubt = False, True
         self.size = position
         self.index.cut(position)
         tip = self.index.around(MAX_RELATIVE_OFFSET)[2]
         self.times.cut_offset(min(offset - self.base_offset, tip + 1))
         self._last_indexed = self.index.last_position
-        self._max_timestamp, relative = self.times.last
-        self._max_offset = self.base_offset + relative
-        for _, batch, chunk in scan(self._storage, self.log_path, self._last_indexed, position, verify=False):
-            mend(chunk, batch)
-            if batch.max_timestamp > self._max_timestamp:
-                self._max_timestamp, self._max_offset = batch.max_timestamp, batch.last_offset
+        self._max_timestamp, self._max_offset = largest
         self._fit_files()

@@ -41,6 +41,12 @@ class Snapshots:
         self.remove(offset for offset in self.offsets if offset < first_offset)
         self.offsets = [offset for offset in self.offsets if offset >= first_offset]
 
+    def remove_above(self, end_offset: int) -> None:
+        """Delete the snapshots of batches that a truncation will remove."""
+        for offset in [offset for offset in self.offsets if offset > end_offset]:
+            self._storage.remove(self._path(offset))
+            self.offsets.remove(offset)
+
     def remove(self, offsets: Iterable[int]) -> None:
         """Delete the files of these offsets."""
         for offset in offsets:

@@ -1,0 +1,165 @@
+"""A log stays right when a crash or an error of the disk meets a truncation, a deletion or a read."""
+
+import pytest
+
+from support.logs import FOLDER, TryLog, at
+from tautolog.core.errors import ErrorCode
+from tautolog.core.log.checkpoint import FILE
+from tautolog.core.ports import StorageError
+from tautolog.core.records.batch import HEADER_SIZE
+
+PRODUCER = {"producer_id": 7, "producer_epoch": 0}
+
+
+def with_producer(count, **settings):
+    tried = TryLog(**settings)
+    return tried, [tried.append(b"v", **PRODUCER, base_sequence=number) for number in range(count)]
+
+
+class TestTruncation:
+    def test_snapshot_that_the_disk_keeps_does_not_describe_later_batches(self):
+        tried, batches = with_producer(3)
+        tried.log.checkpoint()
+        tried.settle()
+        tried.disk.fail("remove", "*.snapshot")
+        with pytest.raises(StorageError):
+            tried.truncate(1)
+        tried.truncate(1)
+        tried.fill(3)
+        tried.truncate(3)
+        assert tried.log.producers.check(batches[1]) is ErrorCode.NONE
+
+    def test_log_that_keeps_its_end_keeps_its_producers(self):
+        tried, batches = with_producer(3)
+        tried.checkpoint()
+        tried.log.truncate(1)
+        tried.log.epochs.assign(1, 3)  # it leads before the recovery point has moved back
+        tried.settle()
+        tried.close()
+        assert tried.reopen().producers.check(batches[2]).base_offset == 2
+
+    def test_new_records_do_not_count_as_cleaned_after_a_crash(self):
+        tried = TryLog(cleanup_policy=("compact",), segment_bytes=100)
+        for key in (b"a", b"b", b"c", b"d"):
+            tried.append((key, b"v"))
+        tried.checkpoint()
+        while tried.compact(at(2000)):
+            pass
+        assert tried.cleaned_to() == 3
+        tried.truncate(1)
+        assert tried.cleaned_to() == 1
+
+    @pytest.mark.parametrize("reads", range(4))
+    def test_failed_read_leaves_the_largest_timestamp(self, reads):
+        tried = TryLog()
+        for timestamp in (1000, 3000, 2000):
+            tried.append(b"v", timestamp=timestamp)
+        tried.disk.fail("read", after=reads)
+        try:
+            tried.truncate(2)
+        except StorageError:
+            assert tried.log.end_offset == 3
+        assert tried.log.segments[0].largest == (3000, 1)
+
+    def test_checkpoint_names_no_removed_segment(self):
+        tried = TryLog(segment_bytes=100)
+        tried.fill(3)
+        tried.checkpoint()
+        tried.log.delete_before(3)
+        tried.fill(1)
+        tried.log.truncate(3)
+        assert (tried.reopen().end_offset, tried.reports) == (3, [])
+
+    def test_snapshot_of_a_log_that_was_given_up_is_not_used(self):
+        tried, _ = with_producer(1)
+        tried.checkpoint()
+        tried.disk.fail("remove", "*.snapshot")
+        tried.log.restart_at(1, lambda: None)
+        tried.settle()
+        tried.append(b"v", producer_id=8, producer_epoch=0, base_sequence=0)
+        tried.truncate(1)
+        assert not tried.log.producers.producers
+
+
+class TestRecovery:
+    def test_name_of_an_empty_segment_is_synced_with_its_first_record(self):
+        tried = TryLog(segment_bytes=100)
+        tried.fill(1)
+        tried.disk.sync_all()
+        tried.fill(1)
+        tried.log.truncate(1)
+        tried.reopen()
+        tried.fill(1)
+        tried.disk.sync_all()
+        tried.disk.power_cut()
+        assert tried.reopen().end_offset == 2
+
+    def test_epochs_of_a_log_that_was_given_up_do_not_hide_older_ones(self):
+        tried = TryLog()
+        tried.append(b"v", epoch=5)
+        tried.checkpoint()
+        tried.log.restart_at(4)
+        tried.append(b"v", epoch=3)
+        assert tried.reopen().epochs.entries == [(3, 4)]
+
+    def test_start_survives_without_checkpoint_and_segments(self):
+        tried = TryLog()
+        tried.fill(3)
+        tried.delete_before(3)
+        for path in (f"{FOLDER}/{FILE}", tried.path(0)):
+            tried.disk.remove(path)
+        assert tried.reopen().end_offset == 3
+
+
+class TestWrongChecksum:
+    def test_bit_that_flips_in_one_read_is_read_again(self):
+        tried = TryLog()
+        tried.append(b"value")
+        tried.disk.rot_reads(where=lambda data: len(data) - 3)
+        assert [record.value for record in tried.log.records(0)] == [b"value"]
+
+    def test_damaged_batch_is_not_loaded(self):
+        tried = TryLog()
+        tried.fill(2)
+        tried.disk.rot(tried.path(0), HEADER_SIZE + 20)
+        with pytest.raises(StorageError, match="wrong checksum at position 0"):
+            list(tried.log.batches(0))
+        assert [batch.base_offset for batch, _ in tried.log.batches(0, skip_damaged=True)] == [1]
+
+    def test_damaged_batch_neither_stops_a_truncation_nor_invents_a_producer(self):
+        tried, _ = with_producer(3)
+        tried.disk.rot(tried.path(0), 50)  # the producer id
+        tried.truncate(2)
+        assert list(tried.log.producers.producers) == [7]
+
+    def test_flipped_key_does_not_replace_another_one(self):
+        tried = TryLog(cleanup_policy=("compact",), segment_bytes=100)
+        for key in (b"key-a", b"key-c", b"last"):
+            tried.append((key, b"v"))
+        tried.checkpoint()
+        read = tried.disk.read
+
+        def flipping(path, position, length):
+            data = bytes(read(path, position, length))
+            if b"key-c" in data:
+                tried.disk.read = read
+            return data.replace(b"key-c", b"key-a")
+
+        tried.log.segments[1].load()
+        assert tried.log.segments[1].first_timestamp == 1000
+        tried.disk.read = flipping
+        while tried.compact(at(2000)):
+            pass
+        assert [record.key for record in tried.log.records(0)] == [b"key-a", b"key-c", b"last"]
+
+
+def test_largest_timestamp_is_not_that_of_an_emptied_batch():
+    tried = TryLog(cleanup_policy=("compact",), segment_bytes=150)
+    tried.append((b"a", b"v"), timestamp=2000)
+    tried.append((b"b", b"v"), timestamp=3000, **PRODUCER, base_sequence=0)
+    for key in (b"b", b"c", b"d"):
+        tried.append((key, b"v"), timestamp=1000)
+    tried.checkpoint()
+    while tried.compact(at(4000)):
+        pass
+    assert tried.log.max_timestamp() == (2000, 0, 0)
