@@ -1,4 +1,4 @@
-"""A log stores what it was given, at the next offset, in segments of the configured size and age."""
+"""A log stores what it was given, at the next offset, in segments of the configured size and age, and syncs it in time."""
 
 from __future__ import annotations
 
@@ -6,8 +6,11 @@ from collections.abc import Callable
 from functools import partial
 
 from tautolog.campaign.checks.logs import Entry
-from tautolog.campaign.checks.observer import Replica, Rule, around
+from tautolog.campaign.checks.observer import Node, Observer, Replica, Rule, around
 from tautolog.core.messages._base import Buffer
+from tautolog.core.messages.fetch import FetchRequest
+from tautolog.core.node import Call
+from tautolog.core.partition.flushes import NEVER
 from tautolog.core.ports import Instant
 from tautolog.core.records.batch import Batch, check
 from tautolog.sim.guarantees import Guarantee
@@ -44,6 +47,41 @@ class Appends(Rule):
             if age_ms > config.segment_ms:
                 text = f"{what} joins a segment that is {age_ms} ms older, but segment.ms is {config.segment_ms}"
                 replica.fail(text, Guarantee.PROGRESS)
+
+
+class FlushedRecords(Rule):
+    """Without `--fsync always`, nobody learns that a replica has `flush.messages` records that are not durable."""
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._recovered_to: dict[Replica, int] = {}
+
+    def opened(self, replica: Replica) -> None:
+        """The records of an earlier process do not count."""
+        self._recovered_to[replica] = replica.end
+
+    def calling(self, node: Node, call: Call) -> None:
+        """A follower reports its records with its next fetch."""
+        for topic in call.body.topics if type(call.body) is FetchRequest and not self.observer.always else ():
+            for wanted in topic.partitions:
+                if replica := node.replica("", wanted.partition, topic.topic_id):
+                    self._check(replica, wanted.fetch_offset, "a follower reports")
+
+    def advanced(self, replica: Replica, before: int) -> None:
+        """A leader commits them."""
+        if replica.leads and not self.observer.always and replica.high_watermark > before:
+            self._check(replica, replica.high_watermark, "the leader commits")
+
+    def _check(self, replica: Replica, offset: int, what: str) -> None:
+        config = replica.log.config
+        # A sync for flush.ms holds no record, but the count begins again with it.
+        if config.flush_messages == NEVER or config.flush_ms != NEVER or any(one != config for one in replica.configs):
+            return
+        if not replica.is_durable(offset):
+            unsynced = replica.between(max(replica.durable_end, self._recovered_to[replica]), offset)
+            if (count := sum(entry.batch.record_count for entry in unsynced)) >= config.flush_messages:
+                text = f"{what} offset {offset} with {count} unsynced records, but flush.messages is {config.flush_messages}"
+                replica.fail(text, Guarantee.DURABLE)
 
 
 class Checksums(Rule):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from tautolog.campaign.checks import Check
-from tautolog.campaign.checks.appends import Appends, Checksums
+from tautolog.campaign.checks.appends import Appends, Checksums, FlushedRecords
 from tautolog.campaign.checks.cleanup import Compaction, Recovery, Retention
 from tautolog.campaign.checks.confirmations import CoordinatorAnswers, ProducedRecords
 from tautolog.campaign.checks.controller import Decisions
@@ -39,6 +39,7 @@ RULES: Final = (
     FollowerFetches,
     LeaderNews,
     Appends,
+    FlushedRecords,
     Checksums,
     Retention,
     Compaction,
