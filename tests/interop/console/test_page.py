@@ -59,10 +59,10 @@ def test_each_view_shows_hostile_data_as_text(tab, url):
 
 @pytest.mark.nightly
 def test_keyboard_alone_searches_and_redrives(tab, url):
-    tab.visit(f"{url}#cluster", "returned.dead")
+    tab.visit(f"{url}#cluster", "Brokers up")
     tab.press("4")
-    tab.shows("Dead-letter topics 1")
-    tab.press("j", "Enter")
+    tab.shows("Dead-letter topics")
+    tab.press("/", *"returned", "Escape", "j", "Enter")
     tab.shows("1 record found")
     tab.press("/", "k", "Enter")
     tab.shows("1 record found")
