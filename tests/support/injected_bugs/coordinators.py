@@ -15,9 +15,11 @@ from tautolog.core.groups.heartbeat_steps import HeartbeatSteps
 from tautolog.core.groups.offsets import Offsets
 from tautolog.core.groups.open_offsets import OpenOffsets
 from tautolog.core.groups.share.heartbeats import ShareHeartbeats
+from tautolog.core.groups.share.offsets import ShareOffsets
 from tautolog.core.groups.streams.heartbeats import StreamsHeartbeats
 from tautolog.core.journal import Journal
 from tautolog.core.share.coordinator import ShareCoordinator
+from tautolog.core.share.dead_letters import DeadLetters
 from tautolog.core.share.fetches import ShareFetches
 from tautolog.core.share.in_flight import InFlight
 from tautolog.core.share.leader import ShareLeader
@@ -73,6 +75,15 @@ QUICK = {
     ),
 }
 MORE = {
+    "refused_dead_letter_counts_as_written": Edit(
+        DeadLetters.write, "None if error and error not in _PERMANENT else offset", "offset", "sharers", "gives up dead"
+    ),
+    "failed_deletion_of_states_is_forgotten": Edit(
+        ShareOffsets.delete, "in results.items() if not error}", "in results.items()}", "sharers", "for done after"
+    ),
+    "static_member_forgets_its_rebalance": Edit(
+        ClassicGroup.owes_rebalance, "return bool(given_up)", "return False", "crowd", "nobody gets them"
+    ),
     "refused_share_partitions_stay": Edit(
         ShareHeartbeats.set_partitions, "group.undo()", "pass", "sharers", "has changed its share-partitions"
     ),

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, NamedTuple, NoReturn
+from itertools import pairwise
+from typing import Any, Final, NamedTuple, NoReturn
 
 from tautolog.campaign.checks.observer import Asked, Node, Observer, Rule, around
 from tautolog.core.errors import ErrorCode
@@ -22,6 +23,14 @@ from tautolog.core.share.leader import SharePartition
 from tautolog.core.share.records import Key
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
 from tautolog.sim.guarantees import Guarantee
+
+_PASSING: Final = (
+    ErrorCode.KAFKA_STORAGE_ERROR,
+    ErrorCode.LEADER_NOT_AVAILABLE,
+    ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    ErrorCode.NOT_ENOUGH_REPLICAS,
+    ErrorCode.REQUEST_TIMED_OUT,
+)
 
 
 class _Record(NamedTuple):
@@ -91,6 +100,9 @@ class _Model:
         acquired = acquire(request, log, now_ms)
         wanted |= dict.fromkeys(range(end, self._live.end_offset), _Record())
         aborted = {at for one in log if one.aborted for at in range(one.first_offset, one.last_offset + 1)}
+        for earlier, batch in pairwise([LogBatch(-1, -1), *log]):
+            if batch.aborted:  # new offsets that compaction has emptied share the state of the next batch
+                aborted.update(range(max(earlier.last_offset + 1, end), batch.first_offset))
         for offset, record in wanted.items() if log else ():
             absent = offset in aborted or offset < min(log[0].first_offset, end)
             if absent and record.state is RecordState.AVAILABLE and not record.before:
@@ -187,6 +199,33 @@ def _acknowledge(
     returned = True
 
 
+def _watch_dead_letters(node: Node) -> None:
+    """A record is not archived while its dead letter can still be written."""
+    letters, failure = node.broker.share_fetches.leader._dead_letters, ErrorCode.NONE
+
+    def produce(produce: Callable[..., None], name: str, index: int, records: Any, then: Callable[..., None]) -> None:
+        def produced(error: ErrorCode) -> None:
+            nonlocal failure
+            failure = error
+            then(error)
+            failure = ErrorCode.NONE
+
+        produce(name, index, records, produced)
+
+    def write(write: Callable[..., None], group_id: str, source: Any, runs: Any, then: Callable[..., None]) -> None:
+        def written(offset: int | None) -> None:
+            if offset is not None and failure in _PASSING:
+                node.fail(
+                    f"share group {group_id} gives up dead letters after {failure.name}", Guarantee.SHARED_RECORDS
+                )
+            then(offset)
+
+        write(group_id, source, runs, written)
+
+    around(letters, "_produce", produce)
+    around(letters, "write", write)
+
+
 class Deliveries(Rule):
     """Checks the share-partitions and the share sessions of each leader, and the epochs in each share coordinator."""
 
@@ -245,6 +284,7 @@ class Deliveries(Rule):
         around(leader, "acknowledge", partial(_acknowledge, node))
         around(leader, "_written", partial(self._written, node))
         around(coordinator, "initialize", initialize)
+        _watch_dead_letters(node)
         around(coordinator, "read", read)
         around(coordinator, "write", write)
 

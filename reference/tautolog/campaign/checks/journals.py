@@ -21,7 +21,9 @@ from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.group import Group
 from tautolog.core.groups.share.group import ShareGroup
-from tautolog.core.groups.share.states import DELETE, INITIALIZE
+from tautolog.core.groups.share.partitions import SharePartitions
+from tautolog.core.groups.share.states import DELETE, INITIALIZE, Errors
+from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.journal import Journal
 from tautolog.core.ports import Instant
 from tautolog.sim.guarantees import Guarantee
@@ -70,6 +72,7 @@ class GroupChanges(Rule):
         super().__init__(observer)
         self._refused: Counter[Node] = Counter()
         self._changed: set[Node] = set()
+        self._creations: Counter[Node] = Counter()
 
     def watch(self, node: Node) -> None:
         """See `Rule.watch`."""
@@ -99,6 +102,7 @@ class GroupChanges(Rule):
         ):
             around(owner, name, partial(self._change, node, name, group_id))
         around(groups.journal, "write", write)
+        around(groups.streams_heartbeats._topic_creation, "create_as_given", partial(self._create, node))
         around(groups.rebalances, "complete_join", partial(self._complete_join, node))
         around(groups.share_heartbeats._states, "_change", partial(_after_commit, node))
 
@@ -132,11 +136,30 @@ class GroupChanges(Rule):
             node.fail(f"{what} keeps a change that is not in its log", Guarantee.RESTORED)
         if old is not None and new is not None and old is not new and (problem := _of_conversion(node, old, new)):
             node.fail(f"{what} becomes a {new.type} group, but {problem}", Guarantee.ONE_OWNER)
+        self._refused[node] = refused  # the caller of this call has been told
         return result
+
+    def _create(
+        self, node: Node, create: Callable[..., None], topics: Any, then: Callable[[Any], None], *rest: Any
+    ) -> None:
+        def created(errors: Any) -> None:
+            self._creations[node] -= 1
+            then(errors)
+            for group in () if self._creations[node] else node.broker.groups.groups.values():
+                if isinstance(group, StreamsGroup) and group.creating:
+                    node.fail(f"group {group.group_id} would never create its topics again", Guarantee.PROGRESS)
+
+        self._creations[node] += 1
+        create(topics, created, *rest)
 
     def _complete_join(self, node: Node, complete_join: Callable[[ClassicGroup], None], group: ClassicGroup) -> None:
         refused = self._refused[node]
         complete_join(group)
+        if not group.members and group.state_since_ms != node.broker.now.wall_ms:
+            node.fail(
+                f"the offsets of the empty group {group.group_id} expire from an earlier time",
+                Guarantee.NO_EARLY_EXPIRY,
+            )
         if self._refused[node] > refused and group not in node.broker.groups.rebalances._emptied._later:
             node.fail(f"nothing repeats the refused record of the empty group {group.group_id}", Guarantee.RESTORED)
 
@@ -153,9 +176,21 @@ def _after_commit(node: Node, change: Callable[..., None], api: Any, group_id: s
         text = f"share group {group_id} changes its states before its own record is committed"
         node.fail(text, Guarantee.CONFIRMED_IS_COMMITTED)
 
+    def ended(errors: Errors) -> None:
+        group = node.broker.groups.groups.of_type(ShareGroup, group_id)
+        before = SharePartitions() if group is None else group.partitions
+        then(errors)
+        after = before if group is None else group.partitions
+        for part in filter(errors.get, errors):
+            if part in after.initialized - before.initialized or (
+                api == DELETE and part[0] in before.deleting - after.deleting
+            ):
+                text = f"share group {group_id} takes a change of its states for done after {errors[part].name}"
+                node.fail(text, Guarantee.SHARED_RECORDS)
+
     vars(states).update(_send=early if waits else send)
     try:
-        change(api, group_id, bodies, then)
+        change(api, group_id, bodies, ended)
     finally:
         vars(states).update(_send=send)
 

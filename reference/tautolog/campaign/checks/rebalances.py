@@ -17,7 +17,7 @@ from tautolog.campaign.checks.fences import HEARTBEATS, owned_in, serves, unclai
 from tautolog.campaign.checks.observer import Asked, Node, Observer, Rule, around
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
-from tautolog.core.groups.classic.subscription import topics_of
+from tautolog.core.groups.classic.subscription import owned_by, read_assignment, topics_of
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import LEFT, LEFT_FOR_A_MOMENT, Assignment, MemberState
@@ -32,6 +32,7 @@ from tautolog.core.messages.streams_group_heartbeat import StreamsGroupHeartbeat
 from tautolog.core.messages.sync_group import SyncGroupRequest
 from tautolog.core.partitioned import partition_of
 from tautolog.core.ports import Instant
+from tautolog.core.records.errors import RecordsError
 from tautolog.core.services import Services
 from tautolog.core.share.batches import name_of
 from tautolog.sim.guarantees import Guarantee
@@ -45,6 +46,8 @@ class _Before(NamedTuple):
     generation: int
     leader_id: str | None
     parked: list[Any]
+    owed: bool
+    """Whether the request replaces a static member that has to start a rebalance."""
 
 
 class ClassicRebalances(Rule):
@@ -81,13 +84,15 @@ class ClassicRebalances(Rule):
         """An answer may be created while the group is half changed, so the group is checked before the next step."""
         group = node.broker.groups.groups.get(asked.body.group_id)
         if isinstance(group, ClassicGroup):
-            asked.notes[self] = _Before(group, group.state, group.generation, group.leader_id, _parked(group))
+            asked.notes[self] = _Before(
+                group, group.state, group.generation, group.leader_id, _parked(group), _owed(group, asked.body)
+            )
             self._last[node] = asked
 
     def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002  # any step
         """See `received`."""
         if self._last and (asked := self._last.pop(node, None)):
-            group, state, _, _, parked = asked.notes[self]
+            group, state, _, _, parked, _ = asked.notes[self]
             for token in parked:
                 if token in node.asked and token not in _parked(group) and node.asked[token] not in self._replying:
                     node.fail(f"group {group.group_id} drops a request that waits", Guarantee.ANSWERED)
@@ -128,6 +133,10 @@ class ClassicRebalances(Rule):
         asks = before.state is GroupState.STABLE and body.member_id == before.leader_id
         if asks and answer.generation_id == before.generation:
             node.fail(f"{what} is the leader and joins again, but gets no new generation", Guarantee.PROGRESS)
+        if before.owed and answer.generation_id == before.generation:
+            node.fail(
+                f"{what} replaces a member that has released partitions, and nobody gets them", Guarantee.PROGRESS
+            )
         if group.generation == answer.generation_id and group.state in _FORMED:
             member = group.members.get(answer.member_id)
             if member and member.protocols != [(one.name, bytes(one.metadata)) for one in body.protocols]:
@@ -151,6 +160,18 @@ def _in_consumer_group(node: Node, name: str, call: Callable[..., Any], group: C
         )
         node.fail(text, Guarantee.PROGRESS)
     return answer
+
+
+def _owed(group: ClassicGroup, body: Any) -> bool:
+    """After the first half of a cooperative rebalance, a member still names partitions that nobody has."""
+    replaces = isinstance(body, JoinGroupRequest) and not body.member_id and body.group_instance_id in group.static
+    if not replaces or group.state is not GroupState.STABLE or group.protocol_type != CONSUMER:
+        return False
+    try:
+        owned = owned_by(group.members[group.static[body.group_instance_id]].metadata(group.protocol_name))
+        return bool(set(owned).difference(*(read_assignment(one.assignment) for one in group.members.values())))
+    except RecordsError:
+        return False
 
 
 def _parked(group: ClassicGroup) -> list[Any]:

@@ -334,7 +334,9 @@ class Crowd(Zombies):
         elif not member.epoch or (not member.stubborn and (member.joins or stream.happens(150_000))):
             if not member.protocols or stream.happens(300_000):
                 self._subscribe(member)
-                metadata = write_subscription(Subscription(member.topics, stream.pick([[], member.owned])))
+                metadata = write_subscription(
+                    Subscription(member.topics, stream.pick([[], member.owned, self._partitions()[:2]]))
+                )
                 member.protocols = [JoinGroupRequestProtocol(name, metadata) for name in stream.pick(_PROTOCOLS)]
             member.waits_until_ms = self.now_ms + self._session_ms
             timeouts = member.session_ms, member.rebalance_ms
@@ -355,6 +357,8 @@ class Crowd(Zombies):
     def _joined(self, member: _Member, answer: Any) -> None:
         if not self._refused(member, answer):
             count, partitions = len(answer.members), self._partitions()
+            if self.stream.happens(400_000):  # the first half of a cooperative rebalance
+                partitions = self.stream.some(partitions, 500_000)
             member.member_id, member.epoch, member.chosen = answer.member_id, answer.generation_id, answer.protocol_name
             member.shares = [
                 SyncGroupRequestAssignment(one.member_id, write_assignment(0, partitions[number::count]))
