@@ -350,10 +350,10 @@ def _end_full_disk(world: World, fault: Fault) -> None:
     _machine(world, fault).disk.capacity = None
 
 
-def _failing(*operations: Operation) -> Act:
+def _failing(*operations: Operation, pattern: str = "*") -> Act:
     def act(world: World, fault: Fault) -> None:
         for operation in operations:
-            _machine(world, fault).disk.fail(operation, times=max(1, fault.amount))
+            _machine(world, fault).disk.fail(operation, pattern, times=max(1, fault.amount))
 
     return act
 
@@ -474,6 +474,10 @@ _KINDS: Final = (
         _refuse_own_writes, _accept_own_writes, (5, 100),
     ),
     Kind("read-error", "disk", "the next `amount` reads fail", _failing("read"), _end_disk_errors, (1, 20)),
+    Kind(
+        "log-read-error", "disk", "the next `amount` reads in the folders of partitions fail",
+        _failing("read", pattern="*@*/*"), _end_disk_errors, (1, 5),
+    ),
     Kind("truncate-error", "disk", "the next `amount` truncations fail", _failing("truncate"), _end_disk_errors, (1, 5)),
     Kind("remove-error", "disk", "the next `amount` removals of files fail", _failing("remove"), _end_disk_errors, (1, 5)),
     Kind("rename-error", "disk", "the next `amount` renames fail", _failing("rename"), _end_disk_errors, (1, 5)),

@@ -3,7 +3,7 @@
 The runs of `swarm` with the focus `moves` must find each one.
 """
 
-from tautolog.core.api import list_offsets
+from tautolog.core.api import _verified, list_offsets
 from tautolog.core.partition import reads
 from tautolog.core.partition.fetcher import Fetcher
 from tautolog.core.partition.fetches import Fetches
@@ -109,11 +109,14 @@ MORE = {
         "ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}",
         "has no committed marker",
     ),
+    "transaction_begins_with_a_gap": _edit(
+        _verified.verified, "if adds and not known", "if False and not known", "begins a transaction with sequence"
+    ),
     "marker_is_not_repeated": _edit(
         Markers._written, "self._runtime.after(ending.pause_ms, again)", "pass", "does not go on"
     ),
     "late_verification_passes_a_marker": _edit(
-        Verification._answered, "question.producer_id in self._outdated or ", "", "before the marker|no coordinator"
+        Verification._answered, "question.producer_id in self._outdated or ", "", "before the marker"
     ),
     "late_verification_passes_a_new_leader": _edit(
         Verification._answered, " or self._leader_epochs(question) != question.leader_epochs", "", "in the leader epoch"

@@ -28,8 +28,8 @@ class MarkerRequests(Rule):
 
     def __init__(self, observer: Observer) -> None:
         super().__init__(observer)
-        self._questions: dict[tuple[Replica, int], tuple[int, int]] = {}
-        """The leader epoch and the end of the log at the last question for each producer id."""
+        self._questions: dict[tuple[Replica, int], tuple[int, int, bool]] = {}
+        """The leader epoch and the end of the log at the last question for each producer id, and whether sequence 0 must follow."""
         self._under_way: Counter[tuple[Node, int]] = Counter()
         self._attempts: Counter[tuple[Node, int | str]] = Counter()
         """The markers for each producer id, and the records for each transactional id."""
@@ -50,7 +50,8 @@ class MarkerRequests(Rule):
             for asked in body.transactions:
                 for key in [(topic.name, index) for topic in asked.topics for index in topic.partitions]:
                     if (replica := node.replica(*key)) is not None:
-                        self._questions[replica, asked.producer_id] = replica.leader_epoch, replica.end
+                        first = not asked.verify_only and asked.producer_id not in replica.log.producers.producers
+                        self._questions[replica, asked.producer_id] = replica.leader_epoch, replica.end, first
         elif isinstance(body, WriteTxnMarkersRequest):
             sender = node, body.markers[0].producer_id
             self._attempts[sender] += 1
@@ -68,12 +69,15 @@ class MarkerRequests(Rule):
         question, known = self._questions.get((replica, producer_id)), replica.log.producers.producers.get(producer_id)
         if question is None or known is None or known.current_txn_first_offset != entry.base:
             return
-        (leader_epoch, end), last = question, replica.last_of.get(producer_id)
+        (leader_epoch, end, first), last = question, replica.last_of.get(producer_id)
         what = f"producer {producer_id} begins a transaction at offset {entry.base}, but its coordinator was asked"
         if leader_epoch != replica.leader_epoch:
             replica.fail(f"{what} in the leader epoch {leader_epoch}", Guarantee.ATOMIC_TRANSACTIONS)
         if last is not None and last.batch.is_control and last.base >= end:
             replica.fail(f"{what} before the marker at {last.base}", Guarantee.ATOMIC_TRANSACTIONS)
+        if first and entry.batch.base_sequence > 0:  # with transaction version 2, each transaction counts from 0
+            text = f"producer {producer_id} begins a transaction with sequence {entry.batch.base_sequence}"
+            replica.fail(text, Guarantee.IDEMPOTENCE)
 
     def due(self, node: Node) -> Iterator[Due]:
         """A transaction whose decision is committed does not rest before it is complete."""

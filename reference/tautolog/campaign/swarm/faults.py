@@ -417,7 +417,10 @@ class _Drawing:
         for _ in range(stream.below(3)):
             yield Fault(self._any_time(), "reset", (stream.pick(self._brokers), "@brokers"))
         if stream.below(2):
-            yield Fault(self._any_time(), "kill", (self._broker(),), stream.between(1, 50))
+            at_ms = self._any_time()
+            yield Fault(at_ms, "kill", (self._broker(),), stream.between(1, 50))
+            if stream.below(3):  # some logs cannot be opened at the first attempt
+                yield Fault(at_ms, "log-read-error", ("@node",), self._timeout_ms, stream.pick([1, 1, 3]), on="started")
 
     def _short_delay(self, at_ms: int) -> Iterator[Fault]:
         """One message between two brokers is late, or meets an error of the disk. No timeout ends, but a leader or a transaction may."""

@@ -149,7 +149,8 @@ class Transactors(Zombies):
             yield from self._act(
                 producer, broker, AddPartitionsToTxnRequest([], producer.name, producer_id, epoch, topics), 0, 3
             )
-        batch, sequence = self.batch(producer.identity, producer.sequence, transactional=True), producer.sequence
+        sequence = producer.sequence + self.stream.happens(120_000)  # as if a batch was lost
+        batch = self.batch(producer.identity, sequence, transactional=True)
         data = TopicProduceData(self.name, partition_data=[PartitionProduceData(0, batch)])
         body, versions = ProduceRequest(producer.name, -1, 1000, [data]), (12, 12) if producer.new_epochs else (3, 11)
 
