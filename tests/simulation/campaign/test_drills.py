@@ -11,6 +11,7 @@ from tautolog.campaign.swarm.drills import choice
 from tautolog.campaign.swarm.features import draw_mix
 from tautolog.core.controller.brokers import Brokers
 from tautolog.core.controller.partitions import Partitions
+from tautolog.core.metadata.acls import Acls
 from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.leader import Leader
 from tautolog.net.connection import Connection
@@ -27,6 +28,7 @@ BUGS = [
     Edit(Leader._divergence, " or end_offset < offset", "", "quorum", "not in the leader's log"),
     Edit(Follower._take, "min(own_end, ", "max(own_end, ", "quorum", "removes nothing"),
     Edit(Follower._installed, "self._retry()", "pass", "quorum", "nothing starts its next fetch"),
+    Edit(Acls._changed, "if not self._lengths[length]:", "if step < 0:", "ACLs", "with the ACLs"),
     Edit(Connection._take_turn, "served == TURN", "False", "connections", "does not serve|has no answer"),
     Edit(Connection.refuse, "self._send()", "pass", "connections", "takes the answers"),
 ]

@@ -34,6 +34,7 @@ from tautolog.core.partition.isr_changes import IsrChanges
 from tautolog.core.partition.maintenance import Maintenance
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.waiting import WaitingFetches
+from tautolog.core.permissions import guard
 from tautolog.core.producer_ids import ProducerIds
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.log import MetadataLog
@@ -146,6 +147,7 @@ QUICK = {
     "change_of_a_broker_is_not_published": Edit(
         Changes.note, " | BrokerRegistrationChangeRecord()", "", "1", "do not learn the change of broker"
     ),
+    "forwarded_request_is_not_checked": Edit(guard._handle, "if node is peer:", "if True:", "1", "from another broker"),
     "decision_outlasts_its_acl": Edit(Acls._changed, "self._cache.clear()", "pass", "1", "passes with a denial"),
 }
 """At least one bug for each module of the checks."""

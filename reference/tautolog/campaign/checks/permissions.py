@@ -11,6 +11,8 @@ from copy import copy
 from importlib import import_module
 from typing import Any, Final, cast
 
+import attrs
+
 from tautolog.campaign.checks.loading.twin import twin_of
 from tautolog.campaign.checks.observer import Asked, Node, Observer, Rule
 from tautolog.core import api
@@ -18,7 +20,7 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.errors import ProtocolError
 from tautolog.core.messages._base import Message
 from tautolog.core.metadata.acls import ALL_USERS, WILDCARD, Acl, Acls, Operation, PatternType, Permission, ResourceType
-from tautolog.core.node import CONTROLLERS, Peer, Request
+from tautolog.core.node import CONTROLLERS, ITSELF, Peer, Request
 from tautolog.core.permissions.guard import guarded
 from tautolog.core.permissions.refusals import shape_of
 from tautolog.core.services import Services
@@ -57,6 +59,8 @@ for _need, _names in _APIS.items():
         _NEEDS.setdefault(getattr(_module, f"{_name.title().replace('_', '')}Request"), []).append(_need)
 
 _CLIENT: Final = Peer(0, "/192.0.2.1", principal="User:client")
+_FORWARDED: Final = attrs.evolve(_CLIENT, listener=CONTROLLERS, forwarder=ITSELF)
+_INTRUDER: Final = attrs.evolve(_CLIENT, listener=CONTROLLERS)
 _DENIAL: Final = b"denial"
 
 
@@ -118,8 +122,8 @@ class Permissions(Rule):
             self._try(node, asked, image.acls, operation, kind)
 
     def _try(self, node: Node, asked: Asked, acls: Acls, operation: Operation, kind: ResourceType) -> None:
-        def expect(when: str, *, passes: bool) -> None:
-            if self._passes(asked) != passes:
+        def expect(when: str, *, passes: bool, peer: Peer = _CLIENT) -> None:
+            if self._passes(asked, peer) != passes:
                 what = f"a {type(asked.body).__name__} {'is refused' if passes else 'passes'}"
                 node.fail(f"{what} {when} the permission {operation.title} on the {kind.title}", Guarantee.PERMISSIONS)
 
@@ -130,22 +134,25 @@ class Permissions(Rule):
         principal = [_CLIENT.principal, ALL_USERS][asked.at_ms % 2]
         acls.add(_DENIAL, _acl(kind, principal, operation, Permission.DENY))
         expect("with a denial of", passes=False)
+        expect("from another broker, with a denial of", passes=False, peer=_FORWARDED)
         acls.remove(_DENIAL)
         expect("after the removal of a denial of", passes=True)
+        if kind is not ResourceType.CLUSTER:
+            expect("on the listener for nodes, with only", passes=False, peer=_INTRUDER)
         acls.remove(bytes([kind]))
         expect("after the removal of", passes=False)
 
     def _handle(self, _broker: Services, _peer: Peer, request: Request) -> None:
         self._handled.append(request)
 
-    def _passes(self, asked: Asked) -> bool:
+    def _passes(self, asked: Asked, peer: Peer = _CLIENT) -> bool:
         """Whether the handler gets any part of the request."""
         assert self._twin is not None
         request = Request(asked.key, asked.version, None, _copied(asked.body), cast("Any", None))
         self._handled.clear()
         self._twin.outbox.clear()
         try:
-            self._guarded[asked.key, asked.version](self._twin, _CLIENT, request)
+            self._guarded[asked.key, asked.version](self._twin, peer, request)
         except ProtocolError:
             return False
         if not self._handled:

@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from typing import Final, NamedTuple
 from unittest.mock import patch
 
+from tautolog.campaign.swarm.drills.acls import drill_acls
 from tautolog.campaign.swarm.drills.connections import ConnectionDrill
 from tautolog.campaign.swarm.drills.controller import ControllerDrill
 from tautolog.campaign.swarm.drills.quorum import QuorumDrill
@@ -48,6 +49,7 @@ DRILLS: Final = {
     "quorum": Drill(lambda stream, without: QuorumDrill(stream, without).run(), _OF_METADATA, every=3),
     "controller": Drill(lambda stream, without: ControllerDrill(stream, without).run(), _OF_METADATA),
     "connections": Drill(lambda stream, _: ConnectionDrill(stream).run(), _OF_CONNECTIONS),
+    "ACLs": Drill(lambda stream, _: drill_acls(stream), {}),
 }
 
 

@@ -28,8 +28,8 @@ from tautolog.sim.clients.scripts import Script
 from tautolog.sim.guarantees import Guarantee
 
 _DESCRIBING: Final = (Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER)
-_OPERATIONS: Final = (*_DESCRIBING, Operation.DESCRIBE, Operation.ALTER_CONFIGS, Operation.DESCRIBE_CONFIGS)
-_ELSEWHERE: Final = ("192.0.2.1", "192.0.2.0/24")
+OPERATIONS: Final = (*_DESCRIBING, Operation.DESCRIBE, Operation.ALTER_CONFIGS, Operation.DESCRIBE_CONFIGS)
+ELSEWHERE: Final = ("192.0.2.1", "192.0.2.0/24")
 """No simulated machine has these addresses."""
 
 
@@ -55,10 +55,10 @@ class Acls(Keeper):
         pick, topic = self.stream.pick, self._topic
         literal, prefixed = int(PatternType.LITERAL), int(PatternType.PREFIXED)
         pattern = pick([(topic, literal), ("*", literal), (topic[:2], prefixed), (topic[:2], literal), ("x", prefixed)])
-        operation = pick([*_OPERATIONS, Operation.ALL, Operation.ALL])
+        operation = pick([*OPERATIONS, Operation.ALL, Operation.ALL])
         permission = pick([Permission.ALLOW, Permission.ALLOW, Permission.DENY])
         kind = pick([ResourceType.TOPIC] * 4 + [ResourceType.GROUP])
-        host = pick(["*", "*", "*", "*", *_ELSEWHERE])
+        host = pick(["*", "*", "*", "*", *ELSEWHERE])
         return Acl(int(kind), *pattern, f"User:{subject.name}", host, int(operation), int(permission))
 
     def _create(self, subject: Subject) -> Change:
@@ -86,7 +86,7 @@ class Acls(Keeper):
                 DeleteAclsFilter(ANY, None, ANY, user, None, one.operation, ANY),
                 lambda acl: acl.operation == one.operation,
             ),
-            (DeleteAclsFilter(ANY, topic, MATCH, user, None, ANY, ANY), lambda acl: _applies(acl, topic)),
+            (DeleteAclsFilter(ANY, topic, MATCH, user, None, ANY, ANY), lambda acl: applies(acl, topic)),
         ]
         wanted, matches = self.stream.pick(filters)
         return Change(DeleteAclsRequest([wanted]), [acl for acl in subject.state if not matches(acl)])
@@ -107,31 +107,32 @@ class Acls(Keeper):
         if not isinstance(answer, Failure):
             (found,) = answer.topics
             bits = 0 if found.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED else found.topic_authorized_operations
-            permitted = [operation.name for operation in _OPERATIONS if bits >> operation & 1]
-            self.expect(f"what {user} may do with {acls}", permitted, _permitted(acls, topic), Guarantee.PERMISSIONS)
+            allowed = [operation.name for operation in OPERATIONS if bits >> operation & 1]
+            self.expect(f"what {user} may do with {acls}", allowed, permitted(acls, topic), Guarantee.PERMISSIONS)
         return acls
 
 
-def _applies(acl: Acl, name: str) -> bool:
+def applies(acl: Acl, name: str) -> bool:
+    """Whether an ACL is about the resource with this name."""
     if acl.pattern_type == PatternType.PREFIXED:
         return name.startswith(acl.resource_name)
     return acl.resource_name in {name, "*"}
 
 
-def _permitted(acls: list[Acl], topic: str) -> list[str]:
+def permitted(acls: list[Acl], topic: str) -> list[str]:
     """Kafka's rules, written a second time. A user that may not describe a topic sees no permission."""
     said = {
         (operation, acl.permission_type)
         for acl in acls
-        for operation in _OPERATIONS
-        if acl.resource_type == ResourceType.TOPIC and acl.host not in _ELSEWHERE and _applies(acl, topic)
+        for operation in OPERATIONS
+        if acl.resource_type == ResourceType.TOPIC and acl.host not in ELSEWHERE and applies(acl, topic)
         if acl.operation in {operation, Operation.ALL}
     }
     if (Operation.ALTER_CONFIGS, Permission.ALLOW) in said:
         said.add((Operation.DESCRIBE_CONFIGS, Permission.ALLOW))
     if any((operation, Permission.ALLOW) in said for operation in _DESCRIBING):
         said.add((Operation.DESCRIBE, Permission.ALLOW))
-    found = [one.name for one in _OPERATIONS if (one, Permission.ALLOW) in said and (one, Permission.DENY) not in said]
+    found = [one.name for one in OPERATIONS if (one, Permission.ALLOW) in said and (one, Permission.DENY) not in said]
     return found if Operation.DESCRIBE.name in found else []
 
 
