@@ -182,7 +182,7 @@ class _Member:
     installs: int = 0
     """The fetched snapshots that wait for their sync."""
     heard_ms: dict[int, int] = attrs.field(factory=dict)
-    stopped: bool = False
+    stopped: bool = True
 
 
 class Roles(Rule):
@@ -206,12 +206,20 @@ class Roles(Rule):
             install(snapshot, data, installed)
             own.installs += 1
 
-        def stop(stop: Callable[[], None]) -> None:
+        def start(start: Callable[[], None]) -> None:
+            start()
+            own.stopped = False
+
+        def stop(stop: Callable[..., None], *arguments: Any) -> None:
             own.stopped = True
-            stop()
+            stop(*arguments)
 
         around(node.broker.quorum.log, "install", install)
+        around(node.broker.quorum, "start", start)
         around(node.broker.quorum, "stop", stop)
+        # An exception ends a simulated process, but not before the next look. Its last step may be half done.
+        around(node.broker, "recover", stop)
+        around(node.broker, "contain", stop)
 
     def calling(self, node: Node, call: Call) -> None:
         """A fetch begins."""
