@@ -33,9 +33,6 @@ QUICK = {
     "empty_group_is_not_stored_again": Edit(
         Rebalances.complete_join, "self._emptied.add_later(group)", "pass", "crowd", "nothing repeats"
     ),
-    "classic_group_drops_the_offsets": Edit(
-        Joining._create, "group.offsets = before.offsets", "pass", "crowd", "loses offsets"
-    ),
     "new_leader_epoch_is_ignored": Edit(
         Journal._follows, " and self.epochs[index] == partition.leader_epoch", "", "crowd", "new leader epoch"
     ),

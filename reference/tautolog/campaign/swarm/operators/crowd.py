@@ -88,6 +88,8 @@ class Crowd(Zombies):
         self._steps = self._joined_count = 0
         self._kinds: Sequence[str] = ()
         self._shortest_ms = int(scene.settings.get("group.min.session.timeout.ms", 6000))
+        self._cooperative = stream.happens(400_000)
+        """Whether classic members name partitions as theirs, and their leader often gives them to nobody."""
         self._session_ms = 10 * self._shortest_ms
         store = [streams.TopicInfo(f"{self.name}-store")]
         stateful = streams.Subtopology("0", [next(iter(scene.topics))], state_changelog_topics=store)
@@ -335,7 +337,9 @@ class Crowd(Zombies):
             if not member.protocols or stream.happens(300_000):
                 self._subscribe(member)
                 metadata = write_subscription(
-                    Subscription(member.topics, stream.pick([[], member.owned, self._partitions()[:2]]))
+                    Subscription(
+                        member.topics, self._partitions() if self._cooperative else stream.pick([[], member.owned])
+                    )
                 )
                 member.protocols = [JoinGroupRequestProtocol(name, metadata) for name in stream.pick(_PROTOCOLS)]
             member.waits_until_ms = self.now_ms + self._session_ms
@@ -357,7 +361,7 @@ class Crowd(Zombies):
     def _joined(self, member: _Member, answer: Any) -> None:
         if not self._refused(member, answer):
             count, partitions = len(answer.members), self._partitions()
-            if self.stream.happens(400_000):  # the first half of a cooperative rebalance
+            if self._cooperative and self.stream.happens(700_000):  # the first half of a cooperative rebalance
                 partitions = self.stream.some(partitions, 500_000)
             member.member_id, member.epoch, member.chosen = answer.member_id, answer.generation_id, answer.protocol_name
             member.shares = [

@@ -91,7 +91,7 @@ class Sharers(Zombies):
             yield from self.repeat()
         elif roll < 29:
             yield from self._come_late(topic.topic_id)
-        elif roll < 32:
+        elif roll < 35:
             yield from (self._rewind() if stream.below(3) else self._delete_records(leader))
         elif roll < 60 or not member.held or member.session_epoch == INITIAL_EPOCH:
             yield from self._fetch(leader, topic.topic_id, member)
@@ -128,7 +128,7 @@ class Sharers(Zombies):
         topic = starting.AlterShareGroupOffsetsRequestTopic(self.name, [part])
         forgotten = forgetting.DeleteShareGroupOffsetsRequestTopic(self.name)
         changes = [
-            *[starting.AlterShareGroupOffsetsRequest(self.name, [topic])] * 2,
+            starting.AlterShareGroupOffsetsRequest(self.name, [topic]),
             forgetting.DeleteShareGroupOffsetsRequest(self.name, [forgotten]),
             DeleteGroupsRequest([self.name]),
         ]
