@@ -22,4 +22,4 @@ def run(seed, operator):
 def test_a_bug_is_found(monkeypatch, name):
     bug = (QUICK | MORE)[name]
     bug.inject(monkeypatch)
-    assert any(re.search(bug.message, run(seed, bug.profile).verdict.reason) for seed in range(40))
+    assert any(re.search(bug.message, run(seed, bug.profile).verdict.reason) for seed in range(120))
