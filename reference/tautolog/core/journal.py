@@ -130,6 +130,7 @@ class Journal:
 
     def reload(self) -> None:
         """Forget the state of all loaded partitions, because an exception may have left it half changed. Load it again."""
+        self.resume()
         now_ms = self._runtime.now.monotonic_ms
         loaded = [index for index in self.epochs if index not in self.unread]
         if not loaded:
@@ -139,6 +140,19 @@ class Journal:
         self.unread |= dict.fromkeys(loaded)
         for index in loaded:
             self._hand_over(index, wait_ms or None)
+
+    def resume(self) -> None:
+        """Start the loads again that an exception has ended before they had a job or a timer."""
+        for index in self.stalled():
+            self._hand_over(index, RELOAD_AGAIN_MS)
+
+    def stalled(self) -> list[int]:
+        """The partitions that are not loaded, and that nothing will load."""
+
+        def goes_on(pending: Job | Timer | None) -> bool:
+            return pending is not None and (pending.running if isinstance(pending, Job) else pending.action is not None)
+
+        return [index for index in self.unread if not goes_on(self._pending.get(index))]
 
     def _follows(self, index: int) -> bool:
         """Whether the coordinator knows who leads a partition. After a failure, the broker opens a partition again in the same epoch."""

@@ -183,6 +183,7 @@ class Services(Runtime):
             self.transactions.reload: ["transactions"],
             self.share_coordinator.reload: ["share"],
             self.share_fetches.reload: ["share"],
+            **{one.journal.resume: ["journal"] for one in (self.groups, self.transactions, self.share_coordinator)},
             self.lifecycle.reload: ["lifecycle"],
             self._reload_quorum_soon: ["controller", "quorum"],
         }

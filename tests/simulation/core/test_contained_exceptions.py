@@ -6,9 +6,11 @@ The exceptions strike at the start of random functions, so they leave state half
 import sys
 from random import Random
 from traceback import walk_stack
+from types import SimpleNamespace
 
 import pytest
 
+from support.sim_lab import Lab
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
@@ -100,6 +102,32 @@ def test_guarantees_hold_with_exceptions_at_random_places(profile, seed, monkeyp
     failed = [line for line in result.history.splitlines() if b'"failed"' in line]
     assert (result.outcome, failed) == (Outcome.HOLDS, []), (list(result.verdict.forbidden), bugs.struck)
     assert len(bugs.struck) > 3
+
+
+@pytest.mark.parametrize("call", [1, 2], ids=["at once", "in a timer"])
+def test_coordinator_loads_again_after_an_exception_at_the_begin_of_a_load(call, monkeypatch, contained):
+    def failing(*arguments):
+        calls.append(arguments)
+        if len(calls) == call:
+            raise BugError
+        return get(*arguments)
+
+    monkeypatch.setattr(Driver, "contain", lambda *_: None)
+    lab, calls = Lab(**{"offsets.topic.num.partitions": "1"}), []
+    consumer = lab.consumer(group_id="group")
+    consumer.act(consumer.node.subscribe, ["orders"])
+    consumer.act(consumer.node.poll)
+    node, driver = lab.broker.node, lab.broker.server.driver
+    journal, get = node.groups.journal, node.replicas.get
+    assert lab.until(lambda: not journal.check("group"))
+    consumer.kill()
+    driver.step(lambda _: node.after(0, node.groups.reload))  # so the next load waits for a timer
+    lab.run(10)
+    monkeypatch.setattr(journal, "_replicas", SimpleNamespace(get=failing))
+    driver.step(lambda _: node.after(0, lambda: node._reload(node.groups.reload)))
+    lab.run(8000)
+    assert ([type(error) for error in contained], journal.unread) == ([BugError], {})
+    contained.clear()
 
 
 def test_broker_sends_heartbeats_again_after_an_exception_on_the_way_to_the_controller(monkeypatch, contained):

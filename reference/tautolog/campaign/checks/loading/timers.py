@@ -22,7 +22,6 @@ from tautolog.core.groups.epoch_member import MemberState
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.services import Services
 from tautolog.core.share.leader import SharePartition
-from tautolog.core.slices import Job
 from tautolog.core.timers import Timer
 from tautolog.core.transactions.transaction import State
 from tautolog.sim.disk import SimDisk
@@ -139,10 +138,7 @@ def _of_retries(broker: Services) -> Iterator[str]:
     """Loads and writes that have failed."""
     groups, shares = broker.groups, broker.share_coordinator
     for journal in (groups.journal, broker.transactions.journal, shares.journal):
-        for index in journal.unread:
-            pending = journal._pending.get(index)
-            if not (pending.running if isinstance(pending, Job) else _is_set(pending)):
-                yield f"nothing loads {journal._topic}-{index}"
+        yield from (f"nothing loads {journal._topic}-{index}" for index in journal.stalled())
     for backlog in (
         groups.offsets._orphans,
         groups.rebalances._emptied,
