@@ -231,6 +231,19 @@ def test_interrupted_move_keeps_its_throttle_until_it_is_cancelled_redirected_or
         assert operator.replicas("slow") == [[1, 3]]
 
 
+def test_throttle_is_removed_after_an_interruption_between_two_batches(operator):
+    def press_ctrl_c(progress):
+        if progress.done:
+            raise KeyboardInterrupt
+
+    with operator.topic("paused", [1], [1]), operator.link() as link:
+        with pytest.raises(KeyboardInterrupt):
+            moves.run(link, moves.Resize("paused", 2), press_ctrl_c, throttle=1 << 20, at_once=1)
+        assert operator.warnings == ["nothing is moving now; run this command again to finish"]
+        wait_for(lambda: sorted(map(len, operator.replicas("paused"))) == [1, 2] and not operator.problems())
+        assert len(operator.json("topic alter paused --replication-factor 2")["moves"]) == 1
+
+
 def test_config_of_one_broker_wins_over_that_of_the_cluster(operator):
     def shows(*expected):
         rows = operator.json("cluster config message.max.bytes")

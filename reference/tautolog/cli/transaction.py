@@ -88,16 +88,17 @@ def abort(
 
     A producer that still runs can commit just before that. A hanging transaction has no id: give its topic, partition and offset.
     """
-    with connect(cluster, CHANGE_MS) as link:
-        if name is not None and (topic, partition, offset) == (None, None, None):
+    if name is not None and (topic, partition, offset) == (None, None, None):
+        with connect(cluster, CHANGE_MS) as link:
             found = transactions.abort(link, name)
-            document = _document(found)
-            text = f"the transaction of {name} in {printing.count(len(found.partitions), 'partition')}"
-        elif name is None and topic is not None and partition is not None and offset is not None:
+        document = _document(found)
+        text = f"the transaction of {name} in {printing.count(len(found.partitions), 'partition')}"
+    elif name is None and topic is not None and partition is not None and offset is not None:
+        with connect(cluster, CHANGE_MS) as link:
             document = _hanging_document(transactions.abort_hanging(link, topic, partition, offset))
-            text = f"the hanging transaction at offset {offset} of {topic}:{partition}"
-        else:
-            raise Usage("give a transactional id, or else --topic, --partition and --offset")
+        text = f"the hanging transaction at offset {offset} of {topic}:{partition}"
+    else:
+        raise Usage("give a transactional id, or else --topic, --partition and --offset")
     if as_json:
         printing.show_json({"aborted": document})
     else:

@@ -84,7 +84,7 @@ def problems(link: Link, view: View | None = None) -> list[Problem]:
     except Unsupported:
         pass  # before Kafka 2.4, only ZooKeeper knows the moves
     except Unanswered:
-        found.append(_NO_CONTROLLER)
+        found.insert(0, _NO_CONTROLLER)  # the advice for the other problems needs a controller
     except Failed as error:
         advice = "use a user with the permission Describe on the cluster"
         found.append(Problem(Severity.UNKNOWN, "not-checked", f"voters and moves are not checked: {error}", advice))

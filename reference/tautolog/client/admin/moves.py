@@ -319,7 +319,7 @@ def _cleaning_up(link: Link, mover: _Mover) -> Iterator[None]:
     """After an error or Ctrl-C, remove the throttle if nothing moves, and say what stays."""
     try:
         yield
-    except (Failed, KeyboardInterrupt):
+    except (Failed, KeyboardInterrupt) as error:
         link.close()  # a connection may be in the middle of an answer
         warn = link.cluster.warn
         try:
@@ -329,6 +329,8 @@ def _cleaning_up(link: Link, mover: _Mover) -> Iterator[None]:
                 warn("run this command again to finish, or give up with: tautolog cluster moves --cancel")
             else:
                 _remove_throttle(link)
+                if isinstance(error, KeyboardInterrupt):
+                    warn("nothing is moving now; run this command again to finish")
         except Failed:
             warn(f"moves and their throttle may remain: run this command again, or {FINISH}")
         raise
