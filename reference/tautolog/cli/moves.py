@@ -90,7 +90,10 @@ def drain(ids: tuple[int, ...], *, cluster: Cluster, options: Options) -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def moves(*, cluster: Cluster, wait: bool, cancel: bool, as_json: bool) -> None:
-    """Show the partitions that are being moved: topic, partition, old and new replicas."""
+    """Show, finish or cancel the moves that have begun.
+
+    A row has the topic, the partition, and its old and new replicas.
+    """
     if wait and cancel:
         raise Usage("give --wait or --cancel, not both")
     with connect(cluster, CHANGE_MS) as link, _progress() as report:

@@ -119,7 +119,7 @@ def alter(
     factor: int | None,
     options: Options,
 ) -> None:
-    """Change the configs, the number of partitions or the replication factor of NAME.
+    """Change the configs, the partitions or the replicas of NAME.
 
     --replication-factor copies or deletes replicas, and waits for the end. The four options after it belong to it. After Ctrl-C, run
     the command again to continue.

@@ -69,7 +69,10 @@ def list_(
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def describe(names: tuple[str, ...], *, cluster: Cluster, as_json: bool) -> None:
-    """Show the current or last transaction of each transactional id, with the columns of list."""
+    """Show the current or last transaction of each ID.
+
+    The columns are those of list.
+    """
     with connect(cluster) as link:
         _show([transactions.describe(link, name) for name in names], as_json=as_json)
 
@@ -84,9 +87,10 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, as_json: bool) -> None
 def abort(
     name: str | None, *, cluster: Cluster, topic: str | None, partition: int | None, offset: int | None, as_json: bool
 ) -> None:
-    """Abort the open transaction of the transactional id ID, and fence its producer.
+    """Abort an open transaction, and fence its producer.
 
-    A producer that still runs can commit just before that. A hanging transaction has no id: give its topic, partition and offset.
+    ID is its transactional id. A producer that still runs can commit just before the abort. A hanging transaction has no id: give its
+    topic, partition and offset.
     """
     if name is not None and (topic, partition, offset) == (None, None, None):
         with connect(cluster, CHANGE_MS) as link:
