@@ -47,6 +47,9 @@ has no value, the broker config in the fifth column applies.
 
 _BROKER = """
 ## Broker configs
+
+`leader.replication.throttled.rate` and `follower.replication.throttled.rate` work, too. As in Kafka, they are listed only while they are
+set. See [throttles](cluster-operations.md).
 """
 
 _GROUP = """

@@ -19,6 +19,7 @@ from tautolog.core.node import Failure, Outcome, Report
 from tautolog.core.partition.fetcher import RETRY_MS, Fetcher
 from tautolog.core.partition.followers import FollowerSession
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.throttles import FOLLOWER_RATE, LOOK_AGAIN_MS, UNLIMITED
 from tautolog.core.timers import Action
 from tautolog.sim.guarantees import Guarantee
 
@@ -94,6 +95,8 @@ class FollowerFetches(Rule):
                 if replica in self._truncating:
                     replica.fail("a follower fetches before its truncation is durable", Guarantee.REPLICAS_AGREE)
                 position.offset, position.due_ms = wanted.fetch_offset, None
+            elif _is_held(node, partition):
+                continue  # KIP-73 allows this. `due` checks that the wait has a reason
             elif position.due_ms is not None and partition.cutting:
                 self._postpone(replica, RETRY_MS)
             elif position.due_ms is not None and position.due_ms + 1 < node.now_ms and _timers_have_run(node):
@@ -133,6 +136,15 @@ class FollowerFetches(Rule):
             events = self._events[node, leader_id]
             if leader_id != node.node_id and leader_id in brokers and node.node_id in brokers and not events % 2:
                 yield f"no fetch goes to the leader {leader_id} after fetch {events // 2}", RETRY_MS
+        has_rate = node.broker.config.text(FOLLOWER_RATE) != str(UNLIMITED)
+        for replica in node.replicas.values():
+            if _is_held(node, replica.partition) and (not has_rate or node.node_id in replica.partition.isr):
+                yield f"{replica.name} waits for a throttle that does not apply to it", LOOK_AGAIN_MS
+
+
+def _is_held(node: Node, partition: Partition) -> bool:
+    fetcher = node.broker.replicas.replication._fetchers.get(partition.leader)  # noqa: SLF001  # no effect shows a wait
+    return fetcher is not None and (partition.topic_id, partition.index) in fetcher._held  # noqa: SLF001  # see above
 
 
 def _timers_have_run(node: Node) -> bool:

@@ -140,7 +140,8 @@ class Swarm(Participants):
             tailing = partial(TailingApplication, pause_ms=2 * mix.pause_ms)
             self.add(self.others, "tailer", self.client(Consumer, tailing, **self._consuming(self._stream("tailer"))))
         if Feature.REASSIGNMENT in mix or Feature.RETENTION in mix:
-            moving = partial(MovingApplication, mix=mix)
+            throttles = self._stream("throttles")
+            moving = partial(MovingApplication, mix=mix, throttles=throttles if throttles.happens(400_000) else None)
             self.add(self.others, "mover", self.client(Admin, moving, request_timeout_ms=3 * timeout))
         self.crew.populate()
 

@@ -1,7 +1,7 @@
 """The last phase of a seed of `swarm`. It brings out what the faults have damaged, also in state that no client has read yet.
 
 1. The faults end, except the lasting ones. The rest of the cluster must take writes and finish its work, as in the liveness mode of
-   TigerBeetle's simulator.
+   TigerBeetle's simulator. Replication throttles are removed, because a replica may never catch up under one.
 2. The brokers return. Dead clients stay dead, so only timeouts can end their sessions and transactions.
 3. The clients end without a word, and all brokers start again. So each state is loaded from a disk.
 4. Each replica leads in turn, takes a write, and is read from its beginning. So each broker is each coordinator, too.
@@ -27,6 +27,7 @@ from tautolog.campaign.swarm.clients import GROUPS, Swarm
 from tautolog.campaign.swarm.features import Feature
 from tautolog.campaign.transactional import COPIED
 from tautolog.core.broker import Broker
+from tautolog.core.configs.definitions import Resource
 from tautolog.core.groups.group import Group
 from tautolog.core.messages import api_keys
 from tautolog.core.messages.alter_partition_reassignments import (
@@ -36,6 +37,7 @@ from tautolog.core.messages.alter_partition_reassignments import (
 )
 from tautolog.core.messages.elect_leaders import ElectLeadersRequest
 from tautolog.core.metadata.image import Partition
+from tautolog.core.partition.throttles import RATES
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
@@ -43,6 +45,7 @@ from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.clients.producer import Producer
 from tautolog.sim.process import State
+from tautolog.sim.scheduler import MILLISECOND
 
 _ASK_AGAIN_MS: Final = 300
 
@@ -88,6 +91,7 @@ class SwarmEnding(Ending):
         self._prober = self._start("last-producer", Producer, _Prober, **timeouts)
         self._admin = self._start("last-admin", Admin, Application, **timeouts)
         self._stream = self.world.choices.stream("workload/ending")
+        self._unthrottle_ns = 0
 
     def _start(
         self, name: str, kind: Callable[..., Any], application: Callable[..., Any], **options: Any
@@ -117,10 +121,18 @@ class SwarmEnding(Ending):
         """Wait until nothing is open. A condition is asked only when those before it hold."""
 
         def waiting() -> list[str]:
+            self._remove_throttles()
             return next(filter(None, (condition() for condition in conditions)), [])
 
         if not self._wait(waiting):
             raise _Unfinished(waiting())
+
+    def _remove_throttles(self) -> None:
+        """Ask during each wait, because a request may get lost, and one that sets a rate may arrive late."""
+        defaults = (broker.image.configs.get((Resource.BROKER, ""), {}) for broker in self._brokers())
+        if self.world.now_ns >= self._unthrottle_ns and any(name in one for one in defaults for name in RATES):
+            self._unthrottle_ns = self.world.now_ns + _ASK_AGAIN_MS * MILLISECOND
+            self._admin.act(self._admin.node.client.alter_config, "", dict.fromkeys(RATES), Resource.BROKER)
 
     # the steps
 

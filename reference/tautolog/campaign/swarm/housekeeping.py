@@ -6,7 +6,9 @@ from typing import Final
 
 from tautolog.campaign.applications import AdminApplication, Application, SharedState
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
+from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from tautolog.core.partition.throttles import FOLLOWER_REPLICAS, LEADER_REPLICAS, RATES
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.consumer import Consumer
@@ -61,10 +63,17 @@ class TailingApplication(Application):
 
 
 class MovingApplication(AdminApplication):
-    """Moves partitions to other brokers, replaces and cancels such moves, and deletes records of the topic with retention."""
+    """Moves partitions to other brokers, replaces and cancels such moves, and deletes records of the topic with retention.
 
-    def __init__(self, client: Admin, shared: SharedState, stream: Stream, owner: str, mix: Mix) -> None:
+    With a stream for `throttles`, it also sets, changes and removes replication throttles.
+    """
+
+    def __init__(
+        self, client: Admin, shared: SharedState, stream: Stream, owner: str, mix: Mix, throttles: Stream | None
+    ) -> None:
         super().__init__(client, shared, stream, owner)
+        self._throttles = throttles
+        self._has_rates = False
         self._mix = mix
         topics = [OFFSETS_TOPIC] + [TRANSACTIONS_TOPIC] * mix.transactions
         topics += [SHARE_STATE_TOPIC] * (Feature.SHARE_GROUP in mix) + [EXPIRING] * (Feature.RETENTION in mix)
@@ -88,7 +97,20 @@ class MovingApplication(AdminApplication):
         elif Feature.REASSIGNMENT in mix:
             if stream.happens(600_000):
                 self._partition = stream.pick(self._partitions)
+            if self._throttles is not None:
+                self._throttle(self._throttles)
             self.client.reassign(now, self._partition, None if stream.happens(150_000) else self._replicas())
+
+    def _throttle(self, stream: Stream) -> None:
+        now, (topic, index) = self.client.now, self._partition
+        if not self._has_rates or stream.happens(150_000):
+            self._has_rates = True
+            rates = {name: stream.pick(["20", "200", "200", "2000", None]) for name in RATES}
+            self.client.alter_config(now, "", rates, Resource.BROKER)
+        if stream.happens(700_000):
+            listed = ",".join(f"{index}:{node_id}" for node_id in range(1, self._mix.brokers + 1))
+            lists = {name: stream.pick(["*", "*", listed, None]) for name in (LEADER_REPLICAS, FOLLOWER_REPLICAS)}
+            self.client.alter_config(now, topic, lists)
 
     def _replicas(self) -> list[int]:
         # with fewer replicas, one broker that loses its data could lose acknowledged records

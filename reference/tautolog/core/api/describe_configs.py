@@ -1,7 +1,8 @@
 """DescribeConfigs, versions 1-4: show the configs of topics, brokers, groups, client metrics subscriptions and loggers.
 
 The answer has all configs of Kafka 4.4, with their source. The values of passwords are not shown. `docs/reference/configs.md` says which configs
-have an effect. A request that names `allow.everyone.if.no.acl.found` gets its value, which Kafka hides.
+have an effect. A request that names `allow.everyone.if.no.acl.found` gets its value, which Kafka hides. The rates of replication
+throttles are listed only while they are set.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from tautolog.core.messages.describe_configs import (
 )
 from tautolog.core.metadata import names
 from tautolog.core.node import Peer, Request
+from tautolog.core.partition.throttles import RATES
 from tautolog.core.services import Services
 
 _Result = DescribeConfigsResourceResult
@@ -109,10 +111,11 @@ def _topic(broker: Services, name: str) -> Iterable[_Result] | Refusal:
 def _broker(broker: Services, wanted: Collection[str]) -> Iterable[_Result]:
     config = broker.config
     known = definitions.broker()
+    rates = [name for name in RATES if effective.broker_synonyms(config, name)[0].source is not Source.DEFAULT]
     entries = [
         _entry(d, config.text(name), effective.broker_synonyms(config, name), "brokerconfigs")
         for name, d in known.items()
-        if not d.internal or (name == _OPEN_TO_ALL and name in wanted)
+        if not d.internal or name in rates or (name == _OPEN_TO_ALL and name in wanted)
     ]
     unknown = dict.fromkeys(name for _, layer in config.all_layers() for name in layer if name not in known)
     entries += (_unlisted(config.text(name), effective.broker_synonyms(config, name), name) for name in unknown)

@@ -317,11 +317,11 @@ kafka.metrics.reporters|unused|list|||low
 kafka.metrics.polling.interval.secs|unused|int|10|1..|low
 telemetry.max.bytes|unused|int|1048576|1..|low
 quota.window.num|works|int|11|1..|low
-replication.quota.window.num|unused|int|11|1..|low
+replication.quota.window.num|works|int|11|1..|low
 alter.log.dirs.replication.quota.window.num|unused|int|11|1..|low
 controller.quota.window.num|works|int|11|1..|low
 quota.window.size.seconds|works|int|1|1..|low
-replication.quota.window.size.seconds|unused|int|1|1..|low
+replication.quota.window.size.seconds|works|int|1|1..|low
 alter.log.dirs.replication.quota.window.size.seconds|unused|int|1|1..|low
 controller.quota.window.size.seconds|works|int|1|1..|low
 client.quota.callback.class|refused java|class|~||low
@@ -404,6 +404,8 @@ sasl.oauthbearer.allow.unverified.audience|works|boolean|false||medium
 sasl.oauthbearer.expected.audience|works|list|||high
 sasl.oauthbearer.allow.unverified.issuer|works|boolean|false||medium
 sasl.oauthbearer.expected.issuer|works|string|~||high
+leader.replication.throttled.rate|works|long|9223372036854775807|0..|medium|cluster|internal
+follower.replication.throttled.rate|works|long|9223372036854775807|0..|medium|cluster|internal
 ssl.key.location|works|string|~||medium|broker|internal
 allow.anonymous.listeners|works|list|||medium|static|internal
 first.user.name|works|string|~||medium|static|internal
@@ -444,8 +446,8 @@ preallocate|unused|boolean|false||medium|log.preallocate
 message.timestamp.type|works|string|CreateTime|in CreateTime,LogAppendTime|medium|log.message.timestamp.type
 message.timestamp.before.max.ms|works|long|9223372036854775807|0..|medium|log.message.timestamp.before.max.ms
 message.timestamp.after.max.ms|works|long|3600000|0..|medium|log.message.timestamp.after.max.ms
-leader.replication.throttled.replicas|unused|list||replicas|medium
-follower.replication.throttled.replicas|unused|list||replicas|medium
+leader.replication.throttled.replicas|works|list||replicas|medium
+follower.replication.throttled.replicas|works|list||replicas|medium
 remote.storage.enable|refused tiered-storage|boolean|false||medium
 local.retention.ms|unused|long|-2|-2..|medium|log.local.retention.ms
 local.retention.bytes|unused|long|-2|-2..|medium|log.local.retention.bytes

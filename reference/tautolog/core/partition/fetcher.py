@@ -6,6 +6,8 @@ lists the partitions that have changed. A large answer is appended in slices, an
 
 If the log has records that the leader does not have, the follower removes them first. For this, the leader compares
 the epoch of the follower's last record with its own log, and returns where the logs differ (KIP-101, 279, 320).
+
+A partition that waits for the throttle leaves the session, so the fetches of the other partitions go on.
 """
 
 from __future__ import annotations
@@ -29,6 +31,7 @@ from tautolog.core.messages.fetch import ReplicaState as Replica
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import CONTROLLERS, Durable, Failure, FailureKind, Outcome
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.throttles import Throttle
 from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.core.protections import Protection
 from tautolog.core.records.batch import parse
@@ -63,6 +66,7 @@ class Fetcher:
         runtime: Runtime,
         metadata: Metadata,
         config: BrokerConfig,
+        throttle: Throttle,
         *,
         node_id: int,
         leader_id: int,
@@ -81,6 +85,14 @@ class Fetcher:
         """The leader epoch and the offset of the last request for each partition."""
         self._failing: set[TopicIdPartition] = set()
         """The partitions whose last append has failed. Only the first failure is logged."""
+        self._throttle = throttle
+        self._lagging: dict[TopicIdPartition, None] = {}
+        """The partitions that may lack committed records. The one that got records last is at the end, so they take turns."""
+        self._held: dict[TopicIdPartition, None] = {}
+        """The partitions that wait for the throttle."""
+        self._looks_later = False
+        self._has_turn = False
+        """Whether the next fetch ignores the throttle. Otherwise the fetcher of another leader could always be first."""
         self._session_epoch = 0
         self._busy = self._patient = False
         self._exact = any(TIMEOUT in layer for source, layer in config.all_layers() if source is not Source.DEFAULT)
@@ -103,6 +115,7 @@ class Fetcher:
         if not compares:
             self._trusted.add(key)
         self._partitions[key] = partition
+        self._lagging[key] = None
         self._changed[key] = None
         self._forgotten.pop(key, None)
         self._ended_ms = None  # the controller has just chosen this leader
@@ -117,8 +130,46 @@ class Fetcher:
             if not self._partitions:
                 self._stuck.clear()
             self._failing.discard(key)
+            self._lagging.pop(key, None)
+            self._held.pop(key, None)
             self._changed.pop(key, None)
             self._forgotten[key] = None
+
+    def resume(self, partition: Partition) -> None:
+        """Copy a partition again if it waits for the throttle."""
+        key = partition.topic_id, partition.index
+        if key in self._held:
+            del self._held[key]
+            self._forgotten.pop(key, None)
+            self._lagging[key] = self._changed[key] = None
+            self._start()
+
+    def _hold_back(self) -> None:
+        """Take the partitions that must wait for the throttle out of the session."""
+        if not self._has_turn and self._throttle.wait_ms():
+            for key in [key for key in self._lagging if self._is_throttled(self._partitions[key])]:
+                del self._lagging[key]
+                self._held[key] = self._forgotten[key] = None
+        if self._held:
+            self._changed = {key: None for key in self._changed if key not in self._held}
+            self._look_later()
+
+    def _is_throttled(self, partition: Partition) -> bool:
+        return self._node_id not in partition.isr and self._throttle.covers(partition)
+
+    def _look_later(self) -> None:
+        if self._held and not self._looks_later:
+            self._looks_later = True
+            self._runtime.after(self._throttle.wait_ms(), self._look_at_held)
+
+    def _look_at_held(self) -> None:
+        self._looks_later = False
+        has_room = not self._throttle.wait_ms()
+        self._has_turn = self._has_turn or (has_room and bool(self._held))
+        for partition in [self._partitions[key] for key in self._held]:
+            if has_room or not self._is_throttled(partition):
+                self.resume(partition)
+        self._look_later()
 
     def _start(self) -> None:
         """Fetch now, or after the current fetch."""
@@ -138,6 +189,7 @@ class Fetcher:
         if self._session_epoch == 0:
             self._changed = dict.fromkeys(self._partitions)
             self._forgotten.clear()
+        self._hold_back()
         if any(self._partitions[key].flushing for key in self._changed):
             # The offset of a fetch tells the leader that these records are safe (`flush.messages`).
             self._runtime.when_durable(self._fetch, Durable.DATA)
@@ -154,7 +206,7 @@ class Fetcher:
             topics=self._positions(),
             forgotten_topics_data=[ForgottenTopic("", topic_id, [index]) for topic_id, index in self._forgotten],
         )
-        self._changed, self._forgotten = {}, {}
+        self._changed, self._forgotten, self._has_turn = {}, {}, False
         self._quick_ms = self._runtime.now.monotonic_ms + wait_ms + ANSWER_MS // 2
         if not (self._patient or self._exact):
             timeout_ms = min(timeout_ms, wait_ms + ANSWER_MS)
@@ -261,7 +313,10 @@ class Fetcher:
                 if self._begins_earlier(partition, data):
                     return 5 * FILE, more
                 segments = len(partition.log.segments)
+                in_sync = partition.log_end_offset >= data.high_watermark
                 count, size = partition.append_fetched(data.records, self._runtime.now)
+                if self._throttle.covers(partition):
+                    self._throttle.count(size, in_sync=in_sync)
                 cost += (
                     FILE // 2 + 2 * FILE * (len(partition.log.segments) - segments) + RECORD * count + bytes_cost(size)
                 )
@@ -270,6 +325,10 @@ class Fetcher:
                     self._asked[key] = partition.leader_epoch, partition.log_end_offset
                 self._failing.discard(key)
                 self._changed[key] = None
+            # With all committed records, this replica may be in the ISR before its own metadata says so.
+            self._lagging.pop(key, None)
+            if partition.log_end_offset < data.high_watermark:
+                self._lagging[key] = None
             start_offset = partition.log_start_offset
             partition.follow(data.high_watermark, data.log_start_offset)
             if partition.log_start_offset != start_offset:

@@ -3,7 +3,7 @@
 A session has the position of the follower in each partition, and the partitions with *news*: new records or a new high watermark. A
 request has only partitions whose position has changed (KIP-227), and the answer has only partitions with news. So the cost of a
 fetch depends on the changes and not on the number of partitions. A fetch without news waits for the next append, or for
-`replica.fetch.wait.max.ms`.
+`replica.fetch.wait.max.ms`. Records that the throttle holds back are no news until it has room again.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.fetch import (
     FetchableTopicResponse,
     FetchPartition,
@@ -26,6 +27,7 @@ from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Token
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
+from tautolog.core.partition.throttles import FOLLOWER_REPLICAS, Throttle, is_listed
 from tautolog.core.ports import StorageError
 from tautolog.core.protections import Protection
 from tautolog.core.runtime import Runtime
@@ -81,6 +83,8 @@ class FollowerSession:
 
     def notify(self, partition: Partition) -> None:
         """A partition has new records or a new high watermark."""
+        if self._followers.keeps_waiting(self, partition):
+            return
         self.behind[partition] = None
         if self.token is not None:
             self._followers.answer(self)
@@ -108,7 +112,12 @@ class Followers:
         config: BrokerConfig,
         partitions: Mapping[TopicPartition, Partition],
         caught_up: Callable[[Partition, int], None],
+        throttle: Throttle,
     ) -> None:
+        self._throttle = throttle
+        self._held: dict[tuple[FollowerSession, Partition], None] = {}
+        """The replicas that wait for the throttle. They take turns in this order."""
+        self._held_timer: Timer | None = None
         self._caught_up = caught_up
         self._runtime = runtime
         self._metadata = metadata
@@ -156,11 +165,17 @@ class Followers:
             self._compare_high_watermarks(session)  # with news of other partitions, no fetch waits until `_late`
         if errors or session.behind:
             return FetchResponse(0, 0, 1, errors + self._news(session))
-        session.expected = {p: None for p in session.expected if p.leads and node_id in p.replicas}
+        session.expected = {p: None for p in session.expected if self._comes_soon(p, node_id)}
         session.token = token
         wait_ms = min(body.max_wait_ms, EXPECTED_MS) if session.expected else body.max_wait_ms
         session.timer = self._runtime.after(wait_ms, lambda: self._late(session))
         return None
+
+    def _comes_soon(self, partition: Partition, node_id: int) -> bool:
+        """Whether the follower will request a partition as soon as it can. Its own throttle may delay that for minutes."""
+        if not partition.leads or node_id not in partition.replicas:
+            return False
+        return node_id in partition.isr or not is_listed(self._metadata, FOLLOWER_REPLICAS, partition, node_id)
 
     def _tell_high_watermark(self, partition: Partition) -> None:
         """Send the high watermark to the followers immediately, because consumers read from them."""
@@ -227,6 +242,7 @@ class Followers:
             session.behind[partition] = None
         else:
             session.behind.pop(partition, None)
+            self._held.pop((session, partition), None)
         self._acknowledged(session, partition, wanted.fetch_offset)
         self._caught_up(partition, session.node_id)
         touched.append(partition)
@@ -277,7 +293,7 @@ class Followers:
                 topics.append(FetchableTopicResponse("", partition.topic_id, [refused]))
                 continue
             try:
-                records = log.read(wanted.fetch_offset, left, log.end_offset, at_least_one=True)
+                records = self._read(session, partition, wanted.fetch_offset, left)
             except StorageError as error:
                 self._runtime.report("error", f"{partition.log.folder} cannot be read for a follower: {error}")
                 records = b""
@@ -300,3 +316,54 @@ class Followers:
             )
             topics.append(FetchableTopicResponse("", partition.topic_id, [data]))
         return topics
+
+    # the throttle
+
+    def _read(self, session: FollowerSession, partition: Partition, offset: int, max_bytes: int) -> Buffer:
+        """Return the next records for a follower, or none if it must wait for the throttle."""
+        log, throttle = partition.log, self._throttle
+        if not throttle.covers(partition):
+            return log.read(offset, max_bytes, log.end_offset, at_least_one=True)
+        if self._must_wait(session, partition):
+            self._held[session, partition] = None
+            self._look_later()
+            return b""
+        self._held.pop((session, partition), None)
+        in_sync = _is_in_sync(session, partition)
+        limit = max_bytes if in_sync else min(max_bytes, throttle.free_bytes())
+        records = log.read(offset, limit, log.end_offset, at_least_one=True)
+        throttle.count(len(records), in_sync=in_sync)
+        return records
+
+    def keeps_waiting(self, session: FollowerSession, partition: Partition) -> bool:
+        """Whether a replica waits for the throttle, so that new records need not end its fetch."""
+        return bool(self._held) and (session, partition) in self._held and self._must_wait(session, partition)
+
+    def _must_wait(self, session: FollowerSession, partition: Partition) -> bool:
+        if partition not in session.positions:
+            return False
+        return self._throttle.wait_ms() > 0 and self._throttle.covers(partition) and not _is_in_sync(session, partition)
+
+    def _look_later(self) -> None:
+        if self._held and self._held_timer is None:
+            self._held_timer = self._runtime.after(self._throttle.wait_ms(), self._look_at_held)
+
+    def _look_at_held(self) -> None:
+        """Give the room of the throttle to the replicas that have waited for the longest time."""
+        try:
+            for session, partition in list(self._held):
+                if partition not in session.positions:
+                    self._held.pop((session, partition), None)
+                elif not self._must_wait(session, partition):
+                    self._held.pop((session, partition), None)
+                    session.notify(partition)
+        finally:
+            self._held_timer = None
+            self._look_later()
+
+
+def _is_in_sync(session: FollowerSession, partition: Partition) -> bool:
+    """Whether commits wait for this follower, or may do so at any moment because it has all committed records."""
+    if session.positions[partition].fetch_offset >= partition.high_watermark:
+        return True
+    return partition.in_sync is not None and session.node_id in partition.in_sync.maximal

@@ -13,6 +13,7 @@ from tautolog.core.partition.fetcher import Fetcher
 from tautolog.core.partition.followers import Followers
 from tautolog.core.partition.isr_changes import IsrChanges
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.throttles import FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, Throttle
 from tautolog.core.protections import Protection
 from tautolog.core.runtime import Runtime
 from tautolog.core.topic_partition import TopicPartition
@@ -37,7 +38,9 @@ class Replication:
         self._node_id = node_id
         self._partitions = partitions
         self._isr_changes = IsrChanges(runtime, channel, metadata, config, partitions, node_id=node_id)
-        self._followers = Followers(runtime, metadata, config, partitions, self._isr_changes.caught_up)
+        sending = Throttle(runtime, metadata, config, LEADER_RATE, LEADER_REPLICAS, node_id=node_id)
+        self._copying = Throttle(runtime, metadata, config, FOLLOWER_RATE, FOLLOWER_REPLICAS, node_id=node_id)
+        self._followers = Followers(runtime, metadata, config, partitions, self._isr_changes.caught_up, sending)
         self._fetchers: dict[int, Fetcher] = {}
         self._copied: dict[Partition, tuple[int, int]] = {}
 
@@ -86,6 +89,8 @@ class Replication:
             self._stop_copying(partition)
             self._copied[partition] = wanted
             self._fetcher(partition.leader).follow(partition, compares=compares)
+        elif self._node_id in partition.isr:
+            self._fetchers[partition.leader].resume(partition)
 
     def broker_changed(self, node_id: int) -> None:
         """A broker is fenced or unfenced."""
@@ -107,6 +112,7 @@ class Replication:
                 self._runtime,
                 self._metadata,
                 self._config,
+                self._copying,
                 node_id=self._node_id,
                 leader_id=leader_id,
             )

@@ -67,6 +67,19 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
     ),
     "process.roles": "interop/net/test_separate_roles.py::test_brokers_outside_the_quorum_serve_clients",
     "replica.lag.time.max.ms": "unit/core/partition/test_followers_in_a_cluster.py::test_paused_follower_leaves_the_isr",
+    **dict.fromkeys(
+        (
+            "leader.replication.throttled.rate",
+            "follower.replication.throttled.rate",
+            "topic:leader.replication.throttled.replicas",
+            "topic:follower.replication.throttled.replicas",
+        ),
+        "unit/core/partition/test_throttles.py::test_move_keeps_to_the_rate",
+    ),
+    **dict.fromkeys(
+        ("replication.quota.window.num", "replication.quota.window.size.seconds"),
+        "unit/core/partition/test_throttles.py::test_bytes_of_replicas_in_sync_count_for_one_window",
+    ),
     "replica.selector.class": "unit/core/partition/test_requests_to_followers.py::test_leader_returns_the_replica_in_the_rack",
     **dict.fromkeys(
         (
