@@ -78,6 +78,11 @@ class FileSystem:
 
     # descriptors
 
+    @property
+    def descriptors(self) -> int:
+        """The number of descriptors in use."""
+        return len(self._open)
+
     def open(self, path: str, flags: int, _mode: int = 0o666, /) -> int:
         """Open a file or a folder, and return its descriptor."""
         if len(self._open) >= self.most_descriptors:

@@ -153,6 +153,9 @@ QUICK = {
 """At least one bug for each module of the checks."""
 
 MORE = {
+    "follower_ignores_flush_messages": Edit(
+        Partition.append_fetched, "self.flushes is not None", "False", "3 late-syncs", "unsynced records"
+    ),
     "answer_gets_no_turn": Edit(Connection.answered, "self.continue_soon()", "pass", "1", "does not send an answer"),
     "snapshot_deletes_topics_by_name": Edit(
         Metadata.restoring,

@@ -457,7 +457,6 @@ class Log:
                 self._shortened(end, producers)
         if not kept and self._written.segment < end:  # a recovery would need batches of the removed segments
             self._write_checkpoint(self._scanning_from(end, lambda: producers))
-        self._snapshots.remove_old(self.end_offset, self._written.snapshot)
 
     def _shortened(self, planned_end: int, producers: ProducerStates) -> None:
         """Forget the batches after the end. `producers` are the states at `planned_end`, but the disk may have stopped the truncation.

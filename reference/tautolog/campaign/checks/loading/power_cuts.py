@@ -124,6 +124,13 @@ class PowerCutsAreSurvived(Check):
         def report(level: str, text: str) -> None:
             if text.endswith(": index damaged, built again") and text.partition(":")[0] in rebuilt:
                 return
+            # A truncation to the start of a log removes the files of its deleted records at once.
+            if (
+                live.start_offset == live.end_offset
+                and not live.segments
+                and text.endswith(("built again", "scanned again"))
+            ):
+                return
             # A warning may say that unsynced records are removed. But all files that a checkpoint refers to were synced before it.
             if level == "error" or (level == "warning" and not text.endswith(("removed", "later segments"))):
                 raise BrokenInvariant(broker.node_id, f"{what} reports: {text}", Guarantee.DURABLE)

@@ -11,6 +11,7 @@ from tautolog.campaign.swarm.drills.acls import drill_acls
 from tautolog.campaign.swarm.drills.connections import ConnectionDrill
 from tautolog.campaign.swarm.drills.controller import ControllerDrill
 from tautolog.campaign.swarm.drills.quorum import QuorumDrill
+from tautolog.campaign.swarm.drills.storage import run_storage_drills
 from tautolog.core.protections import Protection
 from tautolog.sim.choices import Choices, Stream
 from tautolog.sim.steps import BrokenInvariant, guarantee_of
@@ -64,6 +65,7 @@ def run_drills(choices: Choices, without: frozenset[Protection]) -> None:
             if (guarantee := guarantee_of(error)) is None:
                 raise DrillFailed(f"in the drill of the {name}: {type(error).__name__}: {error}") from error
             raise BrokenInvariant(1, f"in the drill of the {name}: {error}", guarantee) from error
+    run_storage_drills(choices)
 
 
 def run_drill(name: str, stream: Stream, without: frozenset[Protection] = frozenset()) -> None:
