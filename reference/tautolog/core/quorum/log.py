@@ -80,6 +80,7 @@ class MetadataLog:
         last = self._log.batch_at(snapshot.offset - 1) if self._log.start_offset < snapshot.offset else None
         if self._log.end_offset < snapshot.offset or (last is not None and last.leader_epoch != snapshot.epoch):
             # A crash has interrupted `install`: the log is still the old one.
+            self._log.truncate(snapshot.offset)
             self._log.restart_at(snapshot.offset)
         if self._log.start_offset > snapshot.offset:
             raise StorageError(
@@ -222,6 +223,13 @@ class MetadataLog:
         `StorageError` or `RecordsError`.
         """
         content = snapshots.decode(data, snapshot.path)
+        if self.end_offset > snapshot.offset:
+            # These records were never committed. If a refused removal or a power cut kept them, they would follow the snapshot.
+            self.truncate(snapshot.offset)
+            if self.end_offset > snapshot.offset:
+                raise StorageError(
+                    f"{METADATA_FOLDER}: the records from offset {snapshot.offset} on are not removed yet"
+                )
         if self._writing is not None:
             self._writing.cancel()
         self._runtime.storage.replace(snapshot.path, data)
