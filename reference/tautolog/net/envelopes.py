@@ -12,12 +12,15 @@ from typing import Any, Final, NamedTuple, cast
 
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.messages._base import Message
+from tautolog.core.messages.api_keys import ELECT_LEADERS
 from tautolog.core.messages.envelope import EnvelopeRequest, EnvelopeResponse
 from tautolog.core.node import CONTROLLERS, Call, Peer, Request
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.fields import BOOL, INT16, STRING, Layout
 from tautolog.wire.codec import decode_request, decode_response, encode_request, encode_response
 from tautolog.wire.frames import SIZE_BYTES
+
+_NOT_CONTROLLER: Final = ErrorCode.NOT_CONTROLLER
 
 
 class _Principal(NamedTuple):
@@ -82,6 +85,8 @@ class _Token:
 
     def answer(self, message: Any) -> None:
         """Send the answer."""
+        if (self._key, self._version) == (ELECT_LEADERS, 0) and getattr(message, "error_code", 0) == _NOT_CONTROLLER:
+            message = _NOT_CONTROLLER  # this version has no field for it, so the answer would look like a success
         if isinstance(message, ErrorCode):
             self._outer.answer(EnvelopeResponse(None, message))
             return
