@@ -484,7 +484,7 @@ class FileStorage:
 
 def final_name(name: str) -> str:
     """The name or path that an unfinished replacement will get. Any other one is returned as it is."""
-    match = _REPLACEMENT.fullmatch(name)
+    match = _REPLACEMENT.fullmatch(name) if "~" in name else None
     return match[1] if match else name
 
 

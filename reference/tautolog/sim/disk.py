@@ -420,18 +420,12 @@ class SimDisk:
         if self.observers and (path := path_of(node)) not in OWN:
             self.tell("fsync", path)
 
-    def _entries(self, path: str, prefix: str = "", *, durable: bool = False) -> dict[str, File | Folder]:
-        """The entries of a folder that begin with `prefix`, as they will be when the next process has finished the replacements."""
+    def _entries(self, path: str, *, durable: bool = False) -> dict[str, File | Folder]:
+        """The entries of a folder, as they will be when the next process has finished the replacements."""
         folder = self.system.find(f"{_ROOT}/{path}", durable=durable)
         if not isinstance(folder, Folder):
             return {}
-        every = folder.durable if durable else folder.entries
-        entries = {name: node for name, node in every.items() if name.startswith(prefix)}
-        files = {name: node for name, node in entries.items() if "~" in name and isinstance(node, File)}
-        for name, target in shipped.replacements(files, lambda name: bytes(bytes_of(files[name], durable=durable))):
-            del entries[name]
-            if target is not None:
-                entries[target] = files[name]
+        entries = _finished(folder.durable if durable else folder.entries, "", durable=durable)
         return entries if path else {name: node for name, node in entries.items() if name not in OWN}
 
     def _files(self, folder: str, *, durable: bool = False) -> Iterator[tuple[str, File]]:
@@ -443,8 +437,15 @@ class SimDisk:
                 yield path, node
 
     def _node(self, path: str, *, durable: bool = False) -> File | Folder | None:
-        folder, _, name = path.rpartition("/")
-        return self._entries(folder, name, durable=durable).get(name)
+        above, _, name = path.rpartition("/")
+        folder = self.system.find(f"{_ROOT}/{above}", durable=durable)
+        if not isinstance(folder, Folder) or (not above and name in OWN):
+            return None
+        entries = folder.durable if durable else folder.entries
+        for other in entries:
+            if "~" in other and other.startswith(name):  # it may be an unfinished replacement
+                return _finished(entries, name, durable=durable).get(name)
+        return entries.get(name)
 
     def _find(self, path: str, *, durable: bool = False) -> File | None:
         node = self._node(path, durable=durable)
@@ -455,6 +456,17 @@ class SimDisk:
         if file is None:
             raise StorageError(f"{path}: No such file or directory")
         return file
+
+
+def _finished(every: dict[str, File | Folder], prefix: str, *, durable: bool) -> dict[str, File | Folder]:
+    """Return the entries that begin with `prefix`, after their replacements are finished."""
+    entries = {name: node for name, node in every.items() if name.startswith(prefix)}
+    files = {name: node for name, node in entries.items() if "~" in name and isinstance(node, File)}
+    for name, target in shipped.replacements(files, lambda name: bytes_of(files[name], durable=durable)):
+        del entries[name]
+        if target is not None:
+            entries[target] = files[name]
+    return entries
 
 
 def _with_root(data: Folder) -> Folder:

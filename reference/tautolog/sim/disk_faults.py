@@ -15,6 +15,7 @@ from tautolog.sim.inodes import File, Folder
 
 ROOT: Final = Path("/srv/data")
 """The data directory. Its parent is new, too, so a broker must make both names durable."""
+_DEPTH: Final = len(ROOT.parts)
 
 
 @attrs.define(eq=False)
@@ -40,6 +41,8 @@ class DiskFaults(list[DiskFault]):
 
         A `write` counts as `replace` if it goes to the new content of a replaced file, and else as `append`.
         """
+        if not self:
+            return None
         if operation == "write":
             operation = "append" if final_name(node.name) == node.name else "replace"
         for fault in self:
@@ -69,5 +72,6 @@ def path_of(node: File | Folder) -> str:
     names = [final_name(node.name)]
     while node.folder is not None:
         node = node.folder
-        names.insert(0, node.name)
-    return "/".join(names[len(ROOT.parts) :] if not names[0] else names)
+        names.append(node.name)
+    names.reverse()
+    return "/".join(names[_DEPTH:] if not names[0] else names)

@@ -14,6 +14,7 @@ import errno
 import os
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
+from functools import lru_cache
 from typing import Any, NamedTuple, TypeVar
 
 from tautolog.core.errors import InvariantBroken
@@ -229,11 +230,10 @@ class FileSystem:
     def find(self, path: str, *, durable: bool = False) -> File | Folder | None:
         """The file or folder that a reader finds at this path, or the one that is `durable` there."""
         node: File | Folder | None = self.root
-        for name in path.split("/"):
-            if name:
-                if not isinstance(node, Folder):
-                    return None
-                node = (node.durable if durable else node.entries).get(name)
+        for name in _names(path):
+            if type(node) is not Folder:
+                return None
+            node = (node.durable if durable else node.entries).get(name)
         return node
 
     # the process and the machine
@@ -346,6 +346,11 @@ class FileSystem:
     def _shortened(self, data: bytes) -> bytes:
         self._calls += 1
         return data if self._calls % self.short_every else data[: (len(data) + 1) // 2]
+
+
+@lru_cache(maxsize=1024)
+def _names(path: str) -> tuple[str, ...]:
+    return tuple(filter(None, path.split("/")))
 
 
 def _error(number: int) -> OSError:

@@ -14,13 +14,15 @@ They keep their own list of the writes, because that of the storage is what they
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple, NoReturn, Protocol
+from typing import Final, NamedTuple, NoReturn, Protocol
 
 from tautolog.sim.disk_faults import ROOT, path_of
 from tautolog.sim.file_system import FileSystem
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.inodes import File, Folder
 from tautolog.sim.steps import BrokenInvariant
+
+_ROOT: Final = str(ROOT)
 
 
 class Find(Protocol):
@@ -127,7 +129,7 @@ class StorageChecks:
         file = self._named.get(path)
         if file is not None:
             return Covered(path, file, file.folder)
-        folder = self._system.find(f"{ROOT}/{path.rpartition('/')[0]}")
+        folder = self._system.find(f"{_ROOT}/{path.rpartition('/')[0]}")
         return Covered(path, self._find(path), folder)
 
     def _written_again(self, path: str) -> bool:
