@@ -73,7 +73,10 @@ class BrokerConfig:
 
     def text(self, name: str) -> str | None:
         """Return the current text, or None if the config has no value."""
-        return next((layer[name] for _, layer in self.all_layers() if name in layer), None)
+        for _, layer in self.all_layers():
+            if name in layer:
+                return layer[name]
+        return None
 
     def get_int(self, name: str) -> int:
         """The value of an int, long or short config. It must have a value."""

@@ -9,8 +9,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from enum import Enum, IntEnum
-from functools import cache
+from functools import cache, lru_cache
 from ipaddress import ip_address
+from typing import Final
 
 from tautolog.core.configs import tables
 
@@ -62,6 +63,8 @@ TYPE_CODES = {
 """The types of configs, with the numbers of DescribeConfigs."""
 
 _BITS = {"short": 15, "int": 31, "long": 63}
+_NUMBERS = frozenset([*_BITS, "double", "boolean"])
+_LONGEST_NUMBER = 40
 _INTEGER = re.compile(r"[+-]?\d{1,40}")
 _DOUBLE = r"[+-]?(?:NaN|Infinity|(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?)[fFdD]?"
 _REPLICA = r"\d+:\d+"
@@ -112,9 +115,9 @@ class Definition:
 
     def read(self, text: str) -> Value:
         """Convert `text` to a typed value. Raises `BadValue`."""
-        value = _parse(self, text)
-        _validate(self, value)
-        return value
+        if self.type in _NUMBERS and len(text) <= _LONGEST_NUMBER:
+            return _read_number(self, text)
+        return _read(self, text)
 
     def shown(self, text: str | None) -> str | None:
         """Return a value as DescribeConfigs shows it. A secret has no value there."""
@@ -168,6 +171,16 @@ def heirs() -> Mapping[str, list[Definition]]:
 def trim(text: str) -> str:
     """Remove the white space of Java, which includes control characters."""
     return text.strip(_JAVA_SPACE)
+
+
+def _read(definition: Definition, text: str) -> Value:
+    value = _parse(definition, text)
+    _validate(definition, value)
+    return value
+
+
+_read_number: Final = lru_cache(maxsize=1024)(_read)
+"""Each log and each group reads the same few numbers. Other values are not kept, because they can be secret, large or mutable."""
 
 
 def _parse(definition: Definition, text: str) -> Value:

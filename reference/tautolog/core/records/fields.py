@@ -16,8 +16,8 @@ Voter(node_id=1, host='a', port=9093)
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable, Mapping
-from struct import Struct
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from tautolog.core.messages._base import Buffer
@@ -31,6 +31,8 @@ from tautolog.core.records.varint import (
     write_unsigned,
 )
 
+_CUT_SHORT: Final = "a structure is cut short"
+
 
 class Kind(NamedTuple):
     """The functions that encode and decode one type of field."""
@@ -40,22 +42,24 @@ class Kind(NamedTuple):
 
 
 def _number(code: str) -> Kind:
-    field = Struct(f">{code}")
+    field = struct.Struct(f">{code}")
+    pack, unpack_from, size = field.pack, field.unpack_from, field.size
 
     def write(out: bytearray, value: Any) -> None:
-        out += field.pack(value)
+        out += pack(value)
 
     def read(buffer: Buffer, position: int) -> tuple[Any, int]:
-        end = position + field.size
-        _check(buffer, end)
-        return field.unpack_from(buffer, position)[0], end
+        try:
+            return unpack_from(buffer, position)[0], position + size
+        except struct.error:
+            raise RecordsError(_CUT_SHORT) from None
 
     return Kind(write, read)
 
 
 def _check(buffer: Buffer, end: int) -> None:
     if end > len(buffer):
-        raise RecordsError("a structure is cut short")
+        raise RecordsError(_CUT_SHORT)
 
 
 def _write_uuid(out: bytearray, value: bytes) -> None:
@@ -149,6 +153,9 @@ class Layout(Generic[T]):
         """Append the encoded `value` to `out`."""
         for name, kind in self._fields:
             kind.write(out, getattr(value, name))
+        if not self._tagged:
+            out.append(0)
+            return
         present = [
             (tag, kind, getattr(value, name))
             for tag, (name, kind) in self._tagged.items()

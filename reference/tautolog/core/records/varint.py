@@ -15,6 +15,8 @@ def read_unsigned(buffer: Buffer, position: int) -> tuple[int, int]:
     """Read an unsigned varint of at most 64 bits."""
     value = shift = 0
     try:
+        if (byte := buffer[position]) < 0x80:  # the most frequent case
+            return byte, position + 1
         while True:
             byte = buffer[position]
             position += 1
