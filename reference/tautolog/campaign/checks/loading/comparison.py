@@ -10,11 +10,13 @@ import reprlib
 from collections import OrderedDict, deque
 from collections.abc import Callable, Collection, Iterable, Mapping
 from enum import Enum
+from functools import cache
 from typing import Any, Final, NamedTuple
 
 import attrs
 
 _ABSENT: Final = object()
+_SEQUENCES: Final = list, tuple, deque
 _SHORT: Final = reprlib.Repr()
 _SHORT.maxstring = _SHORT.maxother = 300
 
@@ -68,7 +70,7 @@ class Comparison:
         if isinstance(live, dict) and isinstance(loaded, dict):
             return self._tables(live, loaded)
         kind: Any = type(live)
-        if isinstance(live, list | tuple | deque) and not hasattr(live, "_fields"):
+        if isinstance(live, _SEQUENCES) and not hasattr(live, "_fields"):
             comparable = loaded is not _ABSENT and (isinstance(loaded, kind) or isinstance(live, type(loaded)))
             return self._sequences(live, loaded) if comparable else Difference("", live, loaded)
         if kind is type(loaded) and not isinstance(live, Enum) and (_fields(kind) or hasattr(live, "__dict__")):
@@ -99,15 +101,15 @@ class Comparison:
                 return None
             self._seen.add(live)
         plan = self._plans.get(kind) or self._plan(kind)
-        excused = [name for rule in plan.excused for name in rule(live, loaded)]
+        excused = {name for rule in plan.excused for name in rule(live, loaded)}
         names: Iterable[str] = plan.names
         if hasattr(live, "__dict__"):
             names = [*names, *(name for name in vars(live) | vars(loaded) if name not in plan.volatile)]
         for name in names:
             if name in excused:
                 continue
-            if normal := plan.normal.get(name):
-                one, other = normal(live), normal(loaded)
+            if name in plan.normal:
+                one, other = plan.normal[name](live), plan.normal[name](loaded)
             else:
                 one, other = getattr(live, name, _ABSENT), getattr(loaded, name, _ABSENT)
             if one != other and (found := self._values(one, other)):
@@ -135,6 +137,7 @@ class _Plan(NamedTuple):
     normal: dict[str, Callable[[Any], object]]
 
 
+@cache
 def _fields(kind: type) -> tuple[str, ...]:
     """The fields of a named tuple, or the slots of a class."""
     slots = (name for base in kind.__mro__ for name in vars(base).get("__slots__", ()) if not name.startswith("__"))
