@@ -85,7 +85,8 @@ class TestRecovery:
     def test_name_of_an_empty_segment_is_synced_with_its_first_record(self):
         tried = TryLog(segment_bytes=100)
         tried.fill(1)
-        tried.disk.sync_all()
+        tried.close()
+        tried.reopen()
         tried.fill(1)
         tried.log.truncate(1)
         tried.reopen()

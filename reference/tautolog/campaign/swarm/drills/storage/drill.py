@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import ClassVar, Final, NoReturn
@@ -20,7 +21,7 @@ def fail(text: str, guarantee: Guarantee) -> NoReturn:
     raise BrokenInvariant(0, text, guarantee)
 
 
-class Drill:
+class Drill(ABC):
     """One sequence of actions. `refusals` counts the calls that the disk has refused, and `failed` says whether the last `attempt` raised."""
 
     subject: ClassVar[str]
@@ -35,9 +36,9 @@ class Drill:
         self.done: list[str] = []
         self._faults_ppm = stream.pick([0, 150_000, 300_000, 500_000])
 
+    @abstractmethod
     def begin(self) -> Mapping[Callable[[], None], int]:
         """Prepare the first action. Return all actions with their weights."""
-        raise NotImplementedError
 
     def run(self, actions: int) -> None:
         """Do so many actions. As with the features of a seed, each drill does some of them much more often than others."""
