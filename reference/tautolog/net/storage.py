@@ -154,6 +154,8 @@ class FileStorage:
 
     def append(self, path: str, data: Buffer) -> int:
         """Append `data`, and create the file if necessary. Return the position of `data`."""
+        if self._too_long and not self.size(path):
+            self._shorten(parent(path))
         file = self._files.get(path) or self._open(path, create=True)
         position = file.size
         try:
@@ -464,6 +466,17 @@ class FileStorage:
         if file.new:
             with contextlib.suppress(StorageError):
                 self.remove(file.path)
+
+    def _shorten(self, folder: str) -> None:
+        """Repeat each failed `_undo` in a folder before it gets a new file. A recovery drops all segments after a torn one."""
+        for path in [path for path in self._too_long if parent(path) == folder]:
+            file = self._files.get(path) or self._open(path)
+            try:
+                self._system.ftruncate(file.descriptor, file.size)
+            except OSError as error:
+                raise _refusal(path, error) from error
+            self._unsynced.add_file(path)
+            del self._too_long[path]
 
     def _make_folder(self, path: str) -> None:
         """Create the folder of a path, and its parents. The next sync covers their names."""

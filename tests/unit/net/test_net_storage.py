@@ -89,6 +89,19 @@ def test_partial_append_is_never_read_if_it_cannot_be_undone(storage, monkeypatc
     assert bytes(storage.read("a/0.log", 1000, 100)) == b"z"
 
 
+def test_no_segment_follows_one_with_a_partial_append(storage, tmp_path, monkeypatch):
+    storage.append("a/0.log", b"x" * 1000)
+    with monkeypatch.context() as patch:
+        patch.setattr(storage_module.os, "ftruncate", lambda *_: (_ for _ in ()).throw(OSError(5, "no")))
+        with file_size_limit(1500), pytest.raises(StorageFull):
+            storage.append("a/0.log", b"y" * 1000)
+        assert storage.append("b/0.log", b"z") == 0
+        with pytest.raises(StorageError):
+            storage.append("a/1.log", b"z")
+    assert storage.append("a/1.log", b"z") == 0
+    assert (tmp_path / "a/0.log").read_bytes() == b"x" * 1000
+
+
 def test_failed_replace_keeps_the_old_file(storage, tmp_path):
     storage.replace("checkpoint", b"old")
     with file_size_limit(4), pytest.raises(StorageFull):
