@@ -73,7 +73,11 @@ class Comparison:
         if isinstance(live, _SEQUENCES) and not hasattr(live, "_fields"):
             comparable = loaded is not _ABSENT and (isinstance(loaded, kind) or isinstance(live, type(loaded)))
             return self._sequences(live, loaded) if comparable else Difference("", live, loaded)
-        if kind is type(loaded) and not isinstance(live, Enum) and (_fields(kind) or hasattr(live, "__dict__")):
+        if (
+            kind is type(loaded)
+            and not isinstance(live, Enum)
+            and (_fields(live.__class__) or hasattr(live, "__dict__"))
+        ):
             return self._objects(live, loaded)
         return Difference("", live, loaded)
 
