@@ -6,8 +6,10 @@ They have no model. The checks in the brokers know the state that each request m
 from __future__ import annotations
 
 from collections.abc import Callable
-from copy import deepcopy
+from copy import copy
 from typing import Any, ClassVar, Final
+
+import attrs
 
 from tautolog.campaign.swarm.features import Focus
 from tautolog.campaign.swarm.operators.operator import Operator, Scene
@@ -59,8 +61,10 @@ class Zombies(Operator):
         topic = image.topics.get(self.name) if image else None
         if topic is None:
             yield from self.ask(self.any_broker(), self.creation())
-        # a copy, because the broker changes its image while the caller waits for answers
-        return deepcopy(topic) if topic is not None and all(state.leader > 0 for state in topic.partitions) else None
+        if topic is None or any(state.leader <= 0 for state in topic.partitions):
+            return None
+        # A copy, because the broker changes its image while the caller waits for answers. No record changes a list of a partition.
+        return attrs.evolve(topic, partitions=list(map(copy, topic.partitions)), configs=dict(topic.configs))
 
     def leader_of(self, topic: Topic, index: int = 0) -> Partition | None:
         """A partition in the memory of its leader."""
