@@ -121,7 +121,10 @@ spec:
           # There is no liveness probe: a broker that cannot continue exits, and a restart does not help one that waits for the others.
           readinessProbe:
             httpGet: {path: /ready, port: metrics}
-            timeoutSeconds: 6
+            timeoutSeconds: 7
+            # No broker is ready during an election of the controller. That must not empty the service.
+            periodSeconds: 10
+            failureThreshold: 3
           resources:
             requests: {cpu: 500m, memory: 512Mi}
           securityContext:

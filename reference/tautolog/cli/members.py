@@ -12,7 +12,7 @@ from tautolog.client.admin import brokers
 from tautolog.client.admin import voters as client_voters
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import connect
-from tautolog.client.reading.quorum import State
+from tautolog.core.quorum.standing import State
 from tautolog.net.addresses import join
 
 node_id_argument = click.argument("node_id", type=click.IntRange(0, 2**31 - 1), metavar="ID")

@@ -1,4 +1,4 @@
-"""Finds what is wrong with a cluster, and says what to do. `problems` is the one place that decides this.
+"""Finds what is wrong with a cluster, and says what to do. `tautolog.net.health` counts the same kinds of problems for the metrics.
 
 A cluster is healthy if it has a controller, each broker runs, each voter counts, and each partition has a leader and all its replicas
 in sync. A replica that a move is adding does not have to be in sync.
@@ -21,7 +21,7 @@ from tautolog.client.errors import Failed
 from tautolog.client.link import Link, Unanswered, Unsupported, connect
 from tautolog.client.reading import partitions, quorum
 from tautolog.client.reading.partitions import NOBODY, Partition, View
-from tautolog.client.reading.quorum import Quorum, State
+from tautolog.core.quorum.standing import Quorum, State
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.text import count
 
@@ -166,7 +166,8 @@ def of_partitions(
         advice = f"start the brokers with these replicas: {_ids(nodes)}"
         yield _about(offline, nodes, "no-leader", text, advice)
     missing: dict[TopicPartition, set[int]] = {}
-    refusing, behind = [], []
+    refusing: list[Partition] = []
+    behind: list[Partition] = []
     for partition in found:
         move = moves.get(partition.topic_partition)
         needed = partition.replicas if move is None else move.before

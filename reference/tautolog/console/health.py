@@ -8,6 +8,7 @@ from tautolog.client.link import Link, Unsupported
 from tautolog.client.reading import quorum
 from tautolog.client.reading.overview import Row
 from tautolog.client.reading.partitions import NOBODY, View
+from tautolog.core.quorum import standing
 
 
 def read(link: Link, view: View) -> Row:
@@ -29,7 +30,7 @@ def _quorum(link: Link, view: View) -> Row:
     except Failed as error:
         return {"error": error.message}
 
-    def row(member: quorum.Member) -> Row:
+    def row(member: standing.Member) -> Row:
         return {
             "node": member.node_id,
             "state": member.state.value,

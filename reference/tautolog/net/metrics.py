@@ -21,6 +21,8 @@ from tautolog.core.metadata.publisher import Changes
 from tautolog.core.ports import Instant
 from tautolog.core.topic_partition import TopicIdPartition
 from tautolog.core.traffic import Traffic
+from tautolog.net import health
+from tautolog.net.disk_probe import Disk
 from tautolog.net.meter import Meter
 from tautolog.net.node import Driver
 
@@ -44,6 +46,14 @@ class Family(NamedTuple):
 
 def _single(name: str, text: str, number: float) -> Family:
     return Family(name, text, (), [(number,)])
+
+
+def of_disk(disk: Disk) -> Iterator[Family]:
+    """The metrics of the data directory."""
+    yield _single("tautolog_disk_writable", "1 if the data directory takes writes.", disk.problem is None)
+    if disk.size_bytes:
+        yield _single("tautolog_disk_size_bytes", "The size of the file system with the data.", disk.size_bytes)
+        yield _single("tautolog_disk_free_bytes", "The free bytes of the file system with the data.", disk.free_bytes)
 
 
 class Metrics:
@@ -78,7 +88,7 @@ class Metrics:
     async def everything(self) -> list[Family]:
         """All metrics."""
         found = [*await self.clients(), *await self._groups()]
-        for part in (self._topics, self._requests, self._replicas, self._logs, self._controller):
+        for part in (self._topics, self._requests, self._replicas, self._logs, self._controller, self._health):
             found += part()
             await asyncio.sleep(0)  # clients are served between the parts
         return found
@@ -160,6 +170,17 @@ class Metrics:
             ("offlinepartitionscount", "Partitions without a leader.", offline),
         ):
             yield _single(_CONTROLLER + name, text, number if active else 0)
+
+    def _health(self) -> Iterator[Family]:
+        """Other nodes than the active controller have no numbers of the quorum, because 0 spare voters would be an alarm."""
+        rows = [(kind, health.SEVERITIES[kind], number) for kind, number in health.problems(self._broker).items()]
+        text = "The nodes or partitions with a problem that `tautolog cluster health` reports."
+        yield Family("tautolog_cluster_problems", text, ["kind", "severity"], rows)
+        if (quorum := health.quorum(self._broker)) is not None:
+            counting = sum(voter.follows for voter in quorum.voters.values())
+            yield _single("tautolog_quorum_voters", "Voters of the metadata quorum.", len(quorum.voters))
+            yield _single("tautolog_quorum_counting_voters", "Voters that follow the log with their disk.", counting)
+            yield _single("tautolog_quorum_spare_voters", "How many more voters may fail.", quorum.spare)
 
     async def _groups(self) -> list[Family]:
         """The committed offsets and the lags. A partition has no lag while its leader does not answer."""

@@ -5,7 +5,7 @@
 | `/metrics` | all metrics, for Prometheus |
 | `/metrics/clients` | only the metrics of the clients, for `tautolog top` and the console |
 | `/health` | 200 during the start, and then while the event loop runs |
-| `/ready` | 200 while the broker serves clients, is not fenced, and knows an active controller |
+| `/ready` | 200 while the broker serves clients, is not fenced, knows an active controller, and can write its disk |
 
 HTTP runs in other threads. They read the broker only through its event loop. An error here ends one HTTP request, and never the
 broker.
@@ -25,22 +25,41 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from tautolog.core.broker import Broker
+from tautolog.net import health as broker_health
+from tautolog.net.disk_probe import DiskProbe
 from tautolog.net.meter import BUCKETS_MS, Meter
-from tautolog.net.metrics import Family, Metrics
+from tautolog.net.metrics import Family, Metrics, of_disk
 from tautolog.net.server import Server
 from tautolog.web import health
 
 ANSWER_S: Final = 5.0
 IDLE_CLIENTS_S: Final = 300.0
+_PATHS: Final = frozenset({"/metrics", "/metrics/clients", "/health", "/ready"})
 _BOUNDS: Final = [*(str(float(bound)) for bound in BUCKETS_MS), "+Inf"]
 
 Result = TypeVar("Result")
 
 
+def starting(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+    """The WSGI application of a node that does not serve yet. It is alive, because a restart would not help it."""
+    path = environ["PATH_INFO"]
+    if path not in _PATHS:
+        return _not_found(start_response)
+    return health(
+        start_response, None if path == "/health" else "the broker recovers its logs, or waits for its cluster"
+    )
+
+
+def _not_found(start_response: StartResponse) -> list[bytes]:
+    start_response("404 Not Found", [("Content-Type", "text/plain")])
+    return [b"use /metrics, /health or /ready\n"]
+
+
 class Monitor:
     """The WSGI application. Create it on the event loop of the broker, before the server runs."""
 
-    def __init__(self, broker: Broker, server: Server, meter: Meter) -> None:
+    def __init__(self, broker: Broker, server: Server, meter: Meter, disk: DiskProbe) -> None:
+        self._disk = disk
         self._broker = broker
         self._server = server
         self._meter = meter
@@ -52,21 +71,20 @@ class Monitor:
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         """Answer one request."""
         path = environ["PATH_INFO"]
-        if path not in {"/metrics", "/metrics/clients", "/health", "/ready"}:
-            start_response("404 Not Found", [("Content-Type", "text/plain")])
-            return [b"use /metrics, /health or /ready\n"]
+        if path not in _PATHS:
+            return _not_found(start_response)
         if path in {"/health", "/ready"} and not self._server.started:  # a long recovery blocks the event loop
-            starting = "the broker recovers its logs, or waits for its cluster"
-            return health(start_response, starting if path == "/ready" else None)
+            return starting(environ, start_response)
         try:
             if path in {"/health", "/ready"}:
                 problem = self._on_loop(self._why_not_ready)
-                return health(start_response, problem if path == "/ready" else None)
+                return health(start_response, (problem or self._disk.look().problem) if path == "/ready" else None)
             with self._scraping:  # more threads would take more time from the broker
                 registry = CollectorRegistry()
                 read = self._metrics.everything if path == "/metrics" else self._metrics.clients
                 registry.register(_Copied(self._on_loop(read)))
                 if path == "/metrics":
+                    registry.register(_Copied(list(of_disk(self._disk.look()))))
                     ProcessCollector(registry=registry)
                 return list(make_wsgi_app(registry)(environ, start_response))
         except (TimeoutError, CancelledError):
@@ -78,12 +96,7 @@ class Monitor:
         return asyncio.run_coroutine_threadsafe(read(), self._loop).result(ANSWER_S)
 
     async def _why_not_ready(self) -> str | None:
-        if self._server.stopping:
-            return "the broker stops"
-        if self._broker.quorum.leader_id < 0:
-            return "the broker knows no active controller"
-        own = self._broker.image.brokers.get(self._broker.node_id)
-        return None if own is None or own.active else "the broker is fenced"
+        return "the broker stops" if self._server.stopping else broker_health.why_not_ready(self._broker)
 
     def _forget_clients(self) -> None:
         self._meter.forget_idle_clients()

@@ -17,7 +17,7 @@ import socket
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
@@ -39,6 +39,7 @@ from tautolog.net.config_notices import Notices
 from tautolog.net.descriptors import divide
 from tautolog.net.directory import MARKER, Identity, Refused, check, claim, fresh_id, joined, kept_data, stopped_cleanly
 from tautolog.net.discovery import search
+from tautolog.net.disk_probe import DiskProbe
 from tautolog.net.listener import Limits
 from tautolog.net.meter import Meter
 from tautolog.net.node import Fsync
@@ -47,6 +48,9 @@ from tautolog.net.security.policy import Security
 from tautolog.net.security.settings import SettingsError
 from tautolog.net.server import Endpoint, Server, explain
 from tautolog.net.storage import FileStorage
+
+if TYPE_CHECKING:
+    from tautolog.web import WebServer
 
 _log = logging.getLogger("tautolog")
 LATE_S = 5.0
@@ -187,6 +191,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
     descriptors = _raise_descriptors()
     with contextlib.ExitStack() as stack:
         listeners = _Listeners(options, stack)
+        web = _serve_http(options, stack)
         found: Found | None = None
         if _must_search(options):
             with asyncio.Runner(loop_factory=_fast_loop()) as runner:
@@ -226,7 +231,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
                 secured=listeners.secured(),
             )
             server.driver.stops_on_bugs = os.environ.get(STOP_ON_BUG) == "1"
-            _observe(options, broker, server, stack)
+            _observe(options, broker, server, web)
             for number in (signal.SIGTERM, signal.SIGINT):
                 loop.add_signal_handler(number, server.stop)
             return await server.run(partial(started, late))
@@ -260,22 +265,31 @@ def _follow_configs(broker: Broker, security: Security) -> None:
     broker.metadata.subscribe(changed)
 
 
-def _observe(options: Options, broker: Broker, server: Server, stack: contextlib.ExitStack) -> None:
+def _observe(options: Options, broker: Broker, server: Server, web: WebServer | None) -> None:
     """Measure the requests and serve the metrics, if the options ask for it."""
     if options.metrics is None and options.slow_request_ms is None:
         return
     meter = server.driver.meter = Meter(server.driver.receive, options.slow_request_ms)
+    if web is not None:
+        from tautolog.net.monitor import Monitor  # noqa: PLC0415  # a broker without metrics starts faster
+
+        web.set_app(Monitor(broker, server, meter, DiskProbe(options.data)))
+
+
+def _serve_http(options: Options, stack: contextlib.ExitStack) -> WebServer | None:
+    """Answer health checks from the beginning, because the wait for the cluster has no limit."""
     if options.metrics is None:
-        return
-    from tautolog.net.monitor import Monitor  # noqa: PLC0415  # a broker without metrics starts faster
+        return None
+    from tautolog.net.monitor import starting  # noqa: PLC0415  # a broker without metrics starts faster
     from tautolog.web import WebServer  # noqa: PLC0415  # same
 
     try:
         web = stack.enter_context(WebServer(*options.metrics))
     except OSError as error:
         raise Refused(f"--metrics: cannot listen on {join(*options.metrics)}: {error.strerror}") from None
-    stack.enter_context(web.serving(Monitor(broker, server, meter)))
+    stack.enter_context(web.serving(starting))
     _say("info", f"metrics at {web.url}/metrics")
+    return web
 
 
 def _limits(broker: Broker, most: int) -> Limits:

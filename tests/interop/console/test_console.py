@@ -247,6 +247,16 @@ def test_failures_of_a_cluster_are_visible(serve):
         key = (f"kafka_server_replicamanager_{name}",)
         wait_for(lambda key=key: scrape(first)[key] + scrape(second)[key] == 3)
     assert get(f"{first}/ready")[0] == 200
+
+    def counted():
+        samples = [*scrape(first).items(), *scrape(second).items()]
+        return {key[1] for key, number in samples if key[0] == "tautolog_cluster_problems" and number}
+
+    def reported():
+        result = CliRunner().invoke(tautolog, ["cluster", "health", "--json", "--bootstrap", cluster.bootstrap])
+        return {problem["kind"] for problem in json.loads(result.stdout)["problems"]}
+
+    wait_for(lambda: counted() == {"broker-down", "under-replicated", "voter-silent"} == reported())
     os.kill(brokers[1], signal.SIGKILL)
     wait_for(lambda: get(f"{first}/ready")[0] == 503)
     assert get(f"{first}/health")[0] == 200

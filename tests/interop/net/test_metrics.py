@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import json
 import re
+import resource
 import socket
 from pathlib import Path
 from unittest.mock import Mock
@@ -101,7 +102,7 @@ def test_health_checks_pass_beside_silent_and_invalid_peers(served, url):
 @pytest.mark.parametrize(("started", "expected"), [(False, ["200", "503"]), (True, ["503", "503"])])
 def test_blocked_event_loop_is_healthy_only_during_the_start(monkeypatch, started, expected):
     async def statuses():
-        application, found = monitor.Monitor(Mock(), Mock(started=started), Mock()), []
+        application, found = monitor.Monitor(Mock(), Mock(started=started), Mock(), Mock()), []
         for path in ("/health", "/ready"):
             application({"PATH_INFO": path}, lambda status, _: found.append(status[:3]))
         return found
@@ -146,3 +147,21 @@ def test_docs_and_dashboard_name_the_served_metrics(served, url):
     assert {start + end for start, ends in rows for end in re.findall(r"\w+", ends)} == names
     panels = json.loads((docs / "grafana-dashboard.json").read_text("utf-8"))["panels"]
     assert {name.removesuffix("_bucket") for name in re.findall(r"(?:kafka|tautolog)_\w+", str(panels))} <= names
+    rules = (docs.parents[1] / "deploy" / "alerts.yaml").read_text("utf-8")
+    assert set(re.findall(r"(?:kafka|tautolog)_\w+", rules)) <= names
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="only Linux limits another process")
+def test_broker_that_cannot_write_is_alive_but_not_ready(serve):
+    broker = serve(arguments=("--metrics=127.0.0.1:0",))
+    (url,) = metrics_urls(broker)
+    found = scrape(url)
+    assert 0 < found["tautolog_disk_free_bytes",] < found["tautolog_disk_size_bytes",]
+    assert found["tautolog_disk_writable",] == 1
+    limit = resource.prlimit(broker.pid, resource.RLIMIT_FSIZE)
+    resource.prlimit(broker.pid, resource.RLIMIT_FSIZE, (100, limit[1]))
+    wait_for(lambda: get(f"{url}/ready")[:2] == (503, "the data directory cannot be written: File too large\n"))
+    assert (get(f"{url}/health")[0], scrape(url)["tautolog_disk_writable",]) == (200, 0)
+    resource.prlimit(broker.pid, resource.RLIMIT_FSIZE, limit)
+    wait_for(lambda: get(f"{url}/ready")[0] == 200)

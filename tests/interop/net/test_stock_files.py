@@ -9,6 +9,7 @@ from contextlib import ExitStack
 import pytest
 from click.testing import CliRunner
 
+from support.observed import get, metrics_urls
 from support.served import wait_for
 from tautolog.cli.main import tautolog
 from tautolog.experiments.systems.kafka import ApacheKafka, class_path
@@ -137,11 +138,14 @@ def test_node_that_reaches_nobody_writes_nothing_and_says_why(tmp_path):
         node_id=1,
         listeners=f"PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{own}",
         controller_quorum_bootstrap_servers=f"127.0.0.1:{own},127.0.0.1:{other}",
+        metrics="127.0.0.1:0",
     )
     with ExitStack() as stack:
         stack.callback(node.stop)
         node.launch()
         wait_for(lambda: f"127.0.0.1:{other} does not answer" in node.log_text())
+        (url,) = metrics_urls(node)
+        assert [get(url + path)[0] for path in ("/health", "/ready", "/metrics", "/other")] == [200, 503, 503, 404]
         assert node.stop() == 0
     assert not (node.data / MARKER).exists()
 

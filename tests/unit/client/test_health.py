@@ -6,9 +6,9 @@ from tautolog.client import health
 from tautolog.client.admin import voters
 from tautolog.client.admin.placement import Move
 from tautolog.client.errors import Failed
-from tautolog.client.reading import quorum
 from tautolog.client.reading.partitions import Partition, View
 from tautolog.core.messages import describe_quorum as messages
+from tautolog.core.quorum import standing
 
 NOW, END = 100_000, 50
 OLD, NEW = b"o" * 16, b"n" * 16
@@ -21,7 +21,7 @@ def member(node_id, directory=OLD, offset=END, fetched=NOW, caught_up=NOW):
 def quorum_with(*others, observers=(), running=()):
     data = messages.DescribeQuorumResponsePartitionData(0, 0, "", 1, 7, END, [member(1), *others], list(observers))
     topic = messages.DescribeQuorumResponseTopicData("__cluster_metadata", [data])
-    return quorum.of_answer(messages.DescribeQuorumResponse(0, "", [topic]), running)
+    return standing.of_answer(messages.DescribeQuorumResponse(0, "", [topic]), running)
 
 
 NEVER = member(3, OLD, -1, -1, -1)

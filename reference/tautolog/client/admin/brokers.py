@@ -10,10 +10,10 @@ from tautolog.client.errors import Failed
 from tautolog.client.link import Link
 from tautolog.client.protocol import Api
 from tautolog.client.reading import partitions
-from tautolog.client.reading.quorum import Quorum
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import api_keys
 from tautolog.core.messages.unregister_broker import UnregisterBrokerRequest
+from tautolog.core.quorum.standing import Quorum
 from tautolog.text import count
 
 UNREGISTER_BROKER: Final = Api(api_keys.UNREGISTER_BROKER, 0, 0)

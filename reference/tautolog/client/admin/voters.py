@@ -15,12 +15,13 @@ from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import ANSWER_MS, Link, Unanswered, Unsupported
 from tautolog.client.protocol import Api
 from tautolog.client.reading import quorum
-from tautolog.client.reading.quorum import Member, Quorum, State
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import api_keys
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.add_raft_voter import AddRaftVoterRequest, Listener
 from tautolog.core.messages.remove_raft_voter import RemoveRaftVoterRequest
+from tautolog.core.quorum import standing
+from tautolog.core.quorum.standing import Member, Quorum, State
 from tautolog.net.addresses import join
 
 ADD_VOTER: Final = Api(api_keys.ADD_RAFT_VOTER, 0, 1)
@@ -86,7 +87,7 @@ def check_removal(found: Quorum, node_id: int) -> None:
     others = [voter for voter in found.voters.values() if voter.node_id != node_id]
     if not others:
         raise Failed(f"node {node_id} is the last voter: add another one first")
-    if sum(voter.follows for voter in others) < quorum.majority(len(others)):
+    if sum(voter.follows for voter in others) < standing.majority(len(others)):
         missing = next(voter.node_id for voter in others if not voter.follows)
         raise Failed(
             f"without node {node_id} the quorum would have no majority, because voter {missing} does not count"
@@ -96,7 +97,7 @@ def check_removal(found: Quorum, node_id: int) -> None:
 def _settled(link: Link) -> Quorum:
     """Read the quorum when each voter has fetched again, or has been silent for long. One that has just died would still seem to count."""
     began_ms = read(link).now_ms
-    deadline = time.monotonic() + quorum.SILENT_MS / 1000 + 1
+    deadline = time.monotonic() + standing.SILENT_MS / 1000 + 1
 
     def settled(now: Quorum) -> bool:
         return time.monotonic() > deadline or all(

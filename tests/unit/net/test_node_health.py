@@ -1,0 +1,102 @@
+"""What `/ready` and the metrics say about a cluster in simulated time."""
+
+import re
+from pathlib import Path
+
+from support import cluster_world
+from support.cluster_world import ClusterWorld
+from tautolog.core.configs.definitions import Resource
+from tautolog.core.messages.alter_partition_reassignments import (
+    AlterPartitionReassignmentsRequest,
+    ReassignablePartition,
+    ReassignableTopic,
+)
+from tautolog.core.messages.create_topics import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequest,
+)
+from tautolog.core.messages.incremental_alter_configs import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
+from tautolog.net import health
+
+
+def cluster():
+    """Return a cluster, its active controller, and the two other nodes."""
+    world = ClusterWorld(1).start()
+    world.run(1000)
+    active = world.controller().node_id
+    return world, active, *(node_id for node_id in world.processes if node_id != active)
+
+
+def problems(world, node_id):
+    return {kind: number for kind, number in health.problems(world.processes[node_id].broker).items() if number}
+
+
+def create(world, name, replicas, least):
+    config = CreatableTopicConfig("min.insync.replicas", str(least))
+    topic = CreatableTopic(name, -1, -1, [CreatableReplicaAssignment(0, replicas)], [config])
+    assert not world.ask(1, 19, 7, CreateTopicsRequest([topic], 5000)).topics[0].error_code
+
+
+def test_kinds_are_those_of_cluster_health():
+    page = (Path(__file__).parents[3] / "docs" / "reference" / "cluster-operations.md").read_text("utf-8")
+    kinds = dict(re.findall(r"^\| `([a-z-]+)` \| (error|warning) \|", page, re.MULTILINE))
+    assert kinds == health.SEVERITIES | {"unreachable": "error"}
+
+
+def test_active_controller_counts_the_problems_of_a_dead_broker():
+    world, active, other, dead = cluster()
+    create(world, "offline", [dead], 1)
+    create(world, "refusing", [active, dead], 2)
+    create(world, "behind", [active, other, dead], 2)
+    create(world, "moving", [active], 1)
+    rate = AlterConfigsResource(
+        Resource.BROKER, str(other), [AlterableConfig("leader.replication.throttled.rate", 0, "9")]
+    )
+    world.ask(other, 44, 1, IncrementalAlterConfigsRequest([rate]))
+    world.run(100)
+    assert problems(world, active) == {"throttle-left": 1}
+    assert health.quorum(world.processes[active].broker).spare == 1
+    world.processes[dead].kill()
+    move = ReassignableTopic("moving", [ReassignablePartition(0, [dead])])
+    world.ask(active, 45, 0, AlterPartitionReassignmentsRequest(topics=[move]))
+    world.run(6000)
+    kinds = "voter-silent", "broker-down", "no-leader", "under-min-isr", "under-replicated", "moving"
+    assert (problems(world, active), problems(world, other)) == (dict.fromkeys(kinds, 1), {})
+    assert health.quorum(world.processes[active].broker).spare == 0
+    assert health.why_not_ready(world.processes[other].broker) is None
+
+
+def test_voter_with_a_new_disk_does_not_count_and_the_next_failure_is_visible(monkeypatch):
+    world, active, other, replaced = cluster()
+    process = world.processes[replaced]
+    process.kill()
+    process.disk, process.kept_data = type(process)(world, replaced).disk, False
+    monkeypatch.setattr(cluster_world, "directory_id", lambda _: b"n" * 16)
+    process.start()
+    assert world.run(10_000, lambda: process.ready)
+    assert problems(world, active) == {"voter-disk-replaced": 1}
+    assert health.quorum(world.processes[active].broker).spare == 0
+    world.processes[other].kill()
+    world.run(8000)
+    assert problems(world, active)["no-controller"] == 1
+    assert health.why_not_ready(world.processes[active].broker) == "the broker knows no active controller"
+    world.processes[active].paused = True
+    assert world.run(5000, lambda: health.why_not_ready(process.broker))
+
+
+def test_broker_that_is_cut_off_is_not_ready_until_it_is_unfenced():
+    world, active, other, alone = cluster()
+    broker = world.processes[alone].broker
+    world.cut |= {pair for node_id in (active, other) for pair in ((alone, node_id), (node_id, alone))}
+    world.run(5000)
+    reasons = {health.why_not_ready(broker): None}
+    world.cut.clear()
+    world.run(8000, lambda: reasons.setdefault(health.why_not_ready(broker)))
+    assert [reason for reason in reasons if reason] == ["the broker knows no active controller", "the broker is fenced"]
+    assert health.why_not_ready(broker) is None
