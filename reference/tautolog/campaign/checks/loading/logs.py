@@ -142,7 +142,7 @@ class LogsLoad(Check):
 
 def _checkpoints(live: Log, loaded: Log) -> tuple[object, object]:
     """What the live log has written into its checkpoint, and what the recovery has made of it."""
-    written, start, end = live._written, live.start_offset, live.end_offset
+    written, start, end = live._written, loaded.start_offset, live.end_offset
     return (
         {
             "checkpoint": written,

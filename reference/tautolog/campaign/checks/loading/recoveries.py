@@ -46,6 +46,12 @@ def _half_cleaned(live: Log, _: Log) -> Collection[str]:
     return ("_segments", "_bases", "size_bytes") if swaps or live._rounds._round is not None else ()
 
 
+def _begins_with_a_gap(live: Log, loaded: Log) -> Collection[str]:
+    """Without a checkpoint, a log starts at its first batch. The cleaner of its leader may have removed all before it."""
+    first = [start for _, start in live.epochs.entries[:1]]
+    return ("start_offset",) if live._written == checkpoint.Checkpoint() and first == [loaded.start_offset] else ()
+
+
 def _useless(log: Log) -> list[Segment]:
     """The segments below the start offset. The active one may be such a segment, and then stays until the next deletion or start."""
     return [segment for segment, following in pairwise(log.segments) if following.base_offset <= log.start_offset]
@@ -89,7 +95,7 @@ _RULES: Final = Rules(
         OffsetIndex: ("written",),
         TimeIndex: ("written",),
     },
-    excused={Segment: _unread, Log: _half_cleaned},
+    excused={Segment: _unread, Log: lambda *logs: (*_half_cleaned(*logs), *_begins_with_a_gap(*logs))},
     normal={
         Log: {
             "_segments": lambda log: log.segments[len(_useless(log)) :],
