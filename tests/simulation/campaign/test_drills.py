@@ -25,7 +25,7 @@ BUGS = [
     Edit(Brokers.register, "if refusal:", "if False:", "controller", "its write has failed"),
     Edit(Brokers._probe, " and result.kind is FailureKind.REFUSED", "", "controller", "may be alive"),
     Edit(Partitions._alter, "PartitionChangeRecord(index, topic.topic_id)", "None", "controller", "a late copy"),
-    Edit(Leader._divergence, " or end_offset < offset", "", "quorum", "not in the leader's log"),
+    Edit(Leader._divergence, " or end_offset < offset", "", "quorum", "not in the leader's log|have synced it"),
     Edit(Follower._take, "min(own_end, ", "max(own_end, ", "quorum", "removes nothing"),
     Edit(Follower._installed, "self._retry()", "pass", "quorum", "nothing starts its next fetch"),
     Edit(Acls._changed, "if not self._lengths[length]:", "if step < 0:", "ACLs", "with the ACLs"),

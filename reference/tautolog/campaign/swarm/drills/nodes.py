@@ -41,11 +41,12 @@ from tautolog.core.ports import Instant, StorageError
 from tautolog.core.protections import Protection
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.timers import Action
+from tautolog.net.directory import sync_folder
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import key_of
 from tautolog.sim.cluster import CLUSTER_ID, NODE_PORT, PORT
-from tautolog.sim.disk import SimDisk
+from tautolog.sim.disk import ROOT, SimDisk
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.scheduler import EPOCH_WALL_MS, MILLISECOND, Scheduler
 from tautolog.sim.stepper import Stepper
@@ -280,6 +281,7 @@ class Nodes:
         self.refusing.discard(node_id)
         self.silent.discard(node_id)
         disk.open()
+        sync_folder(ROOT, disk.system)  # as each real start does, so the folders of a killed process keep their names
         broker = Broker(
             disk,
             self.stream,
