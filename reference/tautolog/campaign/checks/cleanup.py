@@ -258,6 +258,19 @@ class Recovery(Rule):
         self._last: dict[tuple[int, int, str], Replica] = {}
         """The last copy of each folder on each disk."""
 
+    def watch(self, node: Node) -> None:
+        """A replica can move away before this process has opened it. If it returns, it begins with an empty log."""
+
+        def delete(delete: Callable[[str], None], folder: str) -> None:
+            key = node.node_id, node.disk_number, folder
+            if (last := self._last.get(key)) is not None:
+                state = node.broker.image.partition(last.committed.topic, last.committed.partition)
+                if state is None or node.node_id not in state.replicas:
+                    del self._last[key]
+            delete(folder)
+
+        around(node.broker.replicas._folders, "delete", delete)  # noqa: SLF001  # no effect shows it
+
     def checkpointed(self, replica: Replica) -> None:
         """A recovery does not read the data below the recovery point, so it must be durable."""
         point = replica.log.recovery_point
