@@ -84,7 +84,7 @@ def test_voter_with_a_new_disk_does_not_count_and_the_next_failure_is_visible(mo
     assert health.quorum(world.processes[active].broker).spare == 0
     world.processes[other].kill()
     world.run(8000)
-    assert problems(world, active)["no-controller"] == 1
+    assert problems(world, active) == problems(world, replaced) == {"no-controller": 1}
     assert health.why_not_ready(world.processes[active].broker) == "the broker knows no active controller"
     world.processes[active].paused = True
     assert world.run(5000, lambda: health.why_not_ready(process.broker))

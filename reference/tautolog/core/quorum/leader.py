@@ -325,7 +325,15 @@ class Leader:
             voter for voter in member.others() if voter not in self.progress or self.progress[voter].heard_ms < since
         ]
         silent = [voter for voter in silent if self._receiving_ms.get(voter, since - 1) < since]
-        if len(member.voters.ids) - len(silent) < member.voters.majority:
+        # A voter with another disk fetches, but counts for no commit.
+        replaced = [
+            voter
+            for voter in member.others()
+            if voter not in silent
+            and voter in self.progress
+            and not member.voters.has(voter, self.progress[voter].directory_id)
+        ]
+        if len(member.voters.ids) - len(silent) - len(replaced) < member.voters.majority:
             self._runtime.report("warning", "no majority of the controllers is reachable: another one may lead now")
             self._runtime.reached.add(Situation.LOST_MAJORITY)
             member.resign()
