@@ -106,6 +106,23 @@ def test_avro_references_are_followed_also_after_a_soft_deletion(registry, decod
 LIST = record_of("List", next=["null", "List"])
 
 
+def test_avro_value_may_have_100_levels(registry, decoder):
+    prefix = registry.add(LIST)
+    assert decoder.value(prefix + b"\x02" * 99 + b"\0").json == '{"next": ' * 100 + "null" + "}" * 100
+    with pytest.raises(Undecodable, match="the limit is 100 levels"):
+        decoder.value(prefix + b"\x02" * 100 + b"\0")
+
+
+def test_recursive_avro_keeps_its_named_and_logical_types(registry, decoder):
+    color = {"type": "enum", "name": "Color", "symbols": ["RED", "BLUE"]}
+    price = {"type": "fixed", "name": "Price", "size": 1, "logicalType": "decimal", "precision": 2, "scale": 1}
+    children = {"type": "map", "values": {"type": "array", "items": "Tree"}}
+    prefix = registry.add(record_of("shop.Tree", color=color, price=price, left=["null", "Tree"], more=children))
+    leaf = {"color": "BLUE", "price": Decimal("0.7"), "left": None, "more": {}}
+    found = decoder.value(prefix + b"\0\x0f\x02" + b"\x02\x07\0\0" + b"\x02\x02a\x02" + b"\x02\x07\0\0" + b"\0\0")
+    assert found.value == {"color": "RED", "price": Decimal("1.5"), "left": leaf, "more": {"a": [leaf]}}
+
+
 @pytest.mark.parametrize(
     ("schema", "kind", "content", "reason"),
     [
@@ -116,6 +133,7 @@ LIST = record_of("List", next=["null", "List"])
         (["null", "int"], None, b"\x08", "a branch"),
         pytest.param(LIST, None, b"\x02" * 1_000_000, "nested too deeply", id="deep Avro"),
         ({"type": "array", "items": record_of("Empty", a="null")}, None, b"\xfe" * 8 + b"\x7f", "have no content"),
+        ([["null", "int"]], None, b"\0\0", "a union directly in a union"),
         ({"type": "nothing"}, None, b"", "cannot be used"),
         ("<a/>", "XML", b"", "unknown format XML"),
         ({"required": ["id"]}, "JSON", b"{}", "'id' is a required property"),

@@ -4,16 +4,29 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from graphlib import CycleError, TopologicalSorter
 from io import BytesIO
 from typing import Any, Final
 
 import fastavro
-from fastavro import _read_py
+from fastavro.read import LOGICAL_READERS
 
 from tautolog.client.schemas.registry import Schema
 
+MOST_LEVELS: Final = 100
+"""How deeply the records, arrays and maps of a value may be nested."""
 _ROOT: Final = "_TautologRoot"
+_TOO_DEEP: Final = {"type": "null", "logicalType": "tautolog-too-deep"}
+
+
+class _TooDeepError(Exception):
+    """Not a `ValueError`, because that starts a second reading."""
+
+
+def _refuse(*_: Any) -> None:
+    raise _TooDeepError(f"it is nested too deeply: the limit is {MOST_LEVELS} levels")
+
+
+LOGICAL_READERS["null-tautolog-too-deep"] = _refuse
 
 
 def reader(schema: Schema) -> Callable[[BytesIO, BytesIO], tuple[Any, str | None]]:
@@ -21,10 +34,9 @@ def reader(schema: Schema) -> Callable[[BytesIO, BytesIO], tuple[Any, str | None
     if json.loads(schema.text) in ("bytes", {"type": "bytes"}):  # the serializers write these without a length
         return lambda _prefix, content: (content.read(), None)
     # Only the schema of a reader needs defaults, and registries accept some that fastavro refuses.
-    exact, named = _parse(schema, {"default"})
-    plain, _ = _parse(schema, {"default", "logicalType"})
-    # The compiled reader has no limit of depth: a long linked list would overflow the stack of the process.
-    read_one: Any = _read_py.schemaless_reader if _is_recursive(named) else fastavro.schemaless_reader
+    exact = _parse(schema, {"default"})
+    plain = _parse(schema, {"default", "logicalType"})
+    read_one: Any = fastavro.schemaless_reader
 
     def read(_prefix: BytesIO, content: BytesIO) -> tuple[Any, None]:
         start = content.tell()
@@ -43,8 +55,8 @@ def reader(schema: Schema) -> Callable[[BytesIO, BytesIO], tuple[Any, str | None
     return read
 
 
-def _parse(schema: Schema, without: set[str]) -> tuple[Any, dict[str, Any]]:
-    """Return a record with the value as its only field, and all named types. fastavro keeps references only for a record."""
+def _parse(schema: Schema, without: set[str]) -> Any:
+    """Return a record with the value as its only field. fastavro keeps references only for a record."""
 
     def load(text: str) -> Any:
         return json.loads(text, object_hook=lambda found: {key: found[key] for key in found if key not in without})
@@ -52,43 +64,59 @@ def _parse(schema: Schema, without: set[str]) -> tuple[Any, dict[str, Any]]:
     named: dict[str, Any] = {}
     for text in schema.references.values():
         fastavro.parse_schema(load(text), named)
-    root = {"type": "record", "name": _ROOT, "fields": [{"name": "value", "type": load(schema.text)}]}
-    return fastavro.parse_schema(root, named), named
+    fastavro.parse_schema(
+        {"type": "record", "name": _ROOT, "fields": [{"name": "value", "type": load(schema.text)}]}, named
+    )
+    return fastavro.parse_schema(_unrolled(named))
 
 
-def _is_recursive(named: dict[str, Any]) -> bool:
-    """Whether a type contains itself. Refuses an array whose items need no bytes, because ten bytes could be 2^62 of them."""
-    contains = TopologicalSorter[str]()
+def _unrolled(named: dict[str, Any]) -> Any:
+    """Return the root with a copy of each named type for each level at which it occurs, and `_TOO_DEEP` below the last level.
 
-    def visit(owner: str, kind: Any) -> None:
+    The compiled reader has no limit of depth, so a long linked list would overflow the stack of the process.
+    """
+    defined: set[str] = set()
+
+    def copy(kind: Any, level: int) -> Any:
         if isinstance(kind, list):
-            for branch in kind:
-                visit(owner, branch)
-        elif isinstance(kind, str):
-            contains.add(owner, kind)
-        elif kind["type"] == "array":
-            if is_empty(kind["items"]):
-                raise ValueError("it has an array whose items have no content")
-            visit(owner, kind["items"])
-        elif kind["type"] == "map":
-            visit(owner, kind["values"])
-        elif kind["type"] in {"record", "error"}:
-            contains.add(owner, kind["name"])
-
-    def is_empty(kind: Any) -> bool:
-        if isinstance(kind, list):
-            return False
+            if any(isinstance(branch, list) for branch in kind):
+                raise ValueError("it has a union directly in a union")
+            return [copy(branch, level) for branch in kind]
         if isinstance(kind, str):
-            return is_empty(named[kind]) if kind in named else kind == "null"
-        if kind["type"] in {"record", "error"}:
-            return all(is_empty(field["type"]) for field in kind["fields"])
-        return bool(kind["type"] == "null" or (kind["type"] == "fixed" and int(kind["size"]) <= 0))
+            return copy(named[kind], level) if kind in named else kind
+        if kind["type"] in {"enum", "fixed"}:
+            return once(kind, 0)
+        if kind["type"] not in {"record", "error", "array", "map"}:
+            return kind
+        if level > MOST_LEVELS:
+            return _TOO_DEEP
+        if kind["type"] == "map":
+            return {"type": "map", "values": copy(kind["values"], level + 1)}
+        if kind["type"] == "array":
+            if _is_empty(kind["items"], named):  # ten bytes could be 2^62 items
+                raise ValueError("it has an array whose items have no content")
+            return {"type": "array", "items": copy(kind["items"], level + 1)}
+        return once(kind, level)
 
-    for name, definition in named.items():
-        for field in definition.get("fields", ()):
-            visit(name, field["type"])
-    try:
-        contains.prepare()
-    except CycleError:
-        return True
-    return False
+    def once(kind: Any, level: int) -> Any:
+        name = f"level{level}.{kind['name']}"
+        if name in defined:
+            return name
+        defined.add(name)
+        if kind["type"] in {"enum", "fixed"}:
+            return kind | {"name": name}
+        fields = [{"name": field["name"], "type": copy(field["type"], level + 1)} for field in kind["fields"]]
+        return {"type": "record", "name": name, "fields": fields}
+
+    return copy(_ROOT, 0)
+
+
+def _is_empty(kind: Any, named: dict[str, Any]) -> bool:
+    """Whether a value of this type needs no bytes."""
+    if isinstance(kind, list):
+        return False
+    if isinstance(kind, str):
+        return _is_empty(named[kind], named) if kind in named else kind == "null"
+    if kind["type"] in {"record", "error"}:
+        return all(_is_empty(field["type"], named) for field in kind["fields"])
+    return bool(kind["type"] == "null" or (kind["type"] == "fixed" and int(kind["size"]) <= 0))
