@@ -49,7 +49,7 @@ _BROKER = """
 ## Broker configs
 
 `leader.replication.throttled.rate` and `follower.replication.throttled.rate` work, too. As in Kafka, they are listed only while they are
-set. See [throttles](cluster-operations.md).
+set. See [throttles](cluster-operations.md#moves).
 """
 
 _GROUP = """
