@@ -19,7 +19,7 @@ from tautolog.campaign.checks.observer import Due, Node, Observer, Replica, Rule
 from tautolog.core.messages.alter_partition import AlterPartitionRequest
 from tautolog.core.messages.fetch import FetchPartition
 from tautolog.core.metadata.image import Topic
-from tautolog.core.node import Outcome
+from tautolog.core.node import Answer, Outcome
 from tautolog.core.partition.followers import FollowerSession
 from tautolog.core.partition.isr_changes import RETRY_MS
 from tautolog.core.partition.partition import Partition
@@ -129,6 +129,8 @@ class Proposals(Rule):
         """The new members of each last proposal, with their broker epochs."""
         self._attempts: Counter[Partition] = Counter()
         self._under_way: Counter[Node] = Counter()
+        self._accepted: dict[Partition, int] = {}
+        """The partition epoch that each last accepted proposal has begun."""
 
     def watch(self, node: Node) -> None:
         """Observe the positions, the proposals and their requests. A local controller gets them without an effect."""
@@ -190,6 +192,10 @@ class Proposals(Rule):
 
         def answered(outcome: Outcome) -> None:
             self._under_way[node] -= 1
+            for topic in getattr(outcome.message, "topics", ()) if isinstance(outcome, Answer) else ():
+                for data in topic.partitions:
+                    if not data.error_code:
+                        self._accepted[partitions[topic.topic_id, data.partition_index]] = data.partition_epoch
             then(outcome)
 
         self._under_way[node] += 1
@@ -201,5 +207,7 @@ class Proposals(Rule):
             return
         for replica in node.replicas.values():
             partition = replica.partition
-            if partition.in_sync is not None and partition.in_sync.proposal is not None:
+            # A proposal that completes a reassignment begins a new leader epoch, and only the metadata brings that.
+            accepted = self._accepted.get(partition, -1) > partition.partition_epoch
+            if partition.in_sync is not None and partition.in_sync.proposal is not None and not accepted:
                 yield f"{replica.name}: a proposal is not sent after {self._attempts[partition]} requests", RETRY_MS
