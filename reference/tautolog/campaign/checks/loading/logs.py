@@ -48,11 +48,22 @@ class LogsLoad(Check):
         self._sampler = Sampler(_COST_PER_LOOK)
         self._checks = 0
         self._encoded_at: dict[Log, int] = {}
+        self._incomplete: set[tuple[int, str]] = set()
+        """The nodes and folders in which the disk has refused the snapshot of a deletion. The next ones build on it."""
 
     def watch(self, broker: Broker, disk: SimDisk) -> None:
         """Check each log that is closed in a clean stop."""
         self._recoveries.watch(broker)
-        closes = broker.replicas._closes
+        closes, runtime = broker.replicas._closes, broker.replicas._runtime
+        say = runtime.report
+
+        def reported(level: str, text: str) -> None:
+            folder, found, _ = text.partition(": a crash would lose the producers")
+            if found:
+                self._incomplete.add((broker.node_id, folder))
+            say(level, text)
+
+        vars(runtime).update(report=reported)
 
         def checked(log: Log, action: Action) -> bool:
             complaints: list[str] = []
@@ -119,7 +130,8 @@ class LogsLoad(Check):
         live = partition.log
         loaded = recovered(broker, live, disk.copy(live.folder), name_of(live))
         # A deletion goes on without a snapshot if the disk refuses it.
-        found = self._recoveries.difference(partition, live, loaded, same_files=live._written.snapshot >= 0)
+        complete = live._written.snapshot >= 0 and (broker.node_id, live.folder) not in self._incomplete
+        found = self._recoveries.difference(partition, live, loaded, same_files=complete)
         _report(broker, live, found or _EXACT.difference(*_checkpoints(live, loaded)), "after a recovery")
         return loaded
 
