@@ -171,8 +171,9 @@ class LeaderNews(Rule):
         for topic in topics:
             for data in topic.partitions:
                 partition = behind[topic.topic_id, data.partition_index]
-                if session.positions[partition].fetch_offset < partition.log.end_offset:
-                    self._served[partition, session.node_id] = session.positions[partition]
+                wanted = session.positions.get(partition)  # a refusal has ended the position
+                if wanted is not None and wanted.fetch_offset < partition.log.end_offset:
+                    self._served[partition, session.node_id] = wanted
         failed = any(type(one) is Report and "for a follower" in one.text for one in node.broker.outbox[effects:])
         if failed and node.broker.timers._sequence == timers:  # noqa: SLF001  # see above
             node.fail(f"a read for replica {session.node_id} has failed, and is not repeated", Guarantee.PROGRESS)
