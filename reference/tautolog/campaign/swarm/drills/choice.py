@@ -30,7 +30,7 @@ class Drill(NamedTuple):
     """One of so many seeds has it."""
 
 
-_OF_METADATA: Final = {
+_OF_METADATA: Final[Mapping[tuple[str, ...], int]] = {
     ("core.slices.BUDGET",): 60,
     ("core.quorum.log._SEGMENT_BYTES",): 500,
     ("core.quorum.snapshots._RECORDS_A_BATCH",): 5,
