@@ -56,13 +56,15 @@ def group_configs(stream: Stream, shared: SharedState) -> dict[str, str]:
 
 def unfinished(brokers: Sequence[Broker], shared: SharedState) -> list[str]:
     """The partitions in which the group has not reached the end."""
-    led = {
-        index: found.in_flight
+    shares = [
+        found
         for broker in brokers
         if TOPIC in broker.image.topics
         for index in range(shared.topics[TOPIC])
         if (found := broker.share_fetches.leader.get(Key(GROUP, broker.image.topics[TOPIC].topic_id, index)))
-    }
+    ]
+    # a former leader that is cut off keeps its records in flight
+    led = {one.key.partition: one.in_flight for one in sorted(shares, key=lambda one: one.leader_epoch)}
     waiting = []
     for (topic, index), end in shared.ends.items():
         records = led.get(index)

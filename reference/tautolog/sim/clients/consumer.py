@@ -179,6 +179,7 @@ class Consumer(ClusterClient):
         self._commits: deque[_Commit] = deque()
         self._committing = False
         self._ticket = 0
+        self._before_loss = 0  # the last ticket before this member has lost its partitions
         self._auto_commit_at_ms = 0
         self._reached: dict[TopicPartition, int] = {}
         self._asking: dict[TopicPartition, None] = {}
@@ -297,6 +298,7 @@ class Consumer(ClusterClient):
 
     def on_lost(self) -> None:
         """The group has removed this member: revoke all partitions."""
+        self._before_loss = self._ticket
         self._give_up(list(self.positions), lost=True)
 
     def _give_up(self, partitions: list[TopicPartition], *, lost: bool) -> None:
@@ -371,11 +373,21 @@ class Consumer(ClusterClient):
             if position is None or position.fetch_offset >= 0:
                 continue
             offset = found.get(partition, -1)
-            if offset >= 0:
+            if self._may_still_commit(partition, offset):
+                self._look_again()
+            elif offset >= 0:
                 position.move(offset)
             else:
                 without.append(partition)
         self._reset(without)
+
+    def _may_still_commit(self, partition: TopicPartition, found: int) -> bool:
+        """Whether a commit from before a loss can pass this offset. The group accepts it if it has never removed the member."""
+        member_id = self.membership and self.membership.member_id
+        return any(
+            one.ticket <= self._before_loss and one.member_id == member_id and one.offsets.get(partition, -1) > found
+            for one in self._commits
+        )
 
     def _reset(self, partitions: list[TopicPartition]) -> None:
         """Set the positions as `auto_offset_reset` says."""
