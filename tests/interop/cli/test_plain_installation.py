@@ -41,6 +41,8 @@ QUICK = {
     "restore saved.gz --topic {name}-2 -X compression.type=zstd": 0,
     "dead-letters list {name}": 0,
     "cluster": 0,
+    "transaction list": 0,
+    "tenant list": 1,  # the broker has no authorizer
     "top --interval 100ms --json": 0,
     "features": 0,
     "quota list": 0,

@@ -454,6 +454,18 @@ def test_error_of_one_operation_ends_with_the_fault(lab, operation, arguments):
     assert disk.size("new/a") < 4
 
 
+@covers("log-read-error")
+def test_read_error_meets_only_partitions_and_ends_after_its_amount(lab):
+    disk = lab.broker.disk
+    for path in ("new-0@id/a", "new/a"):
+        disk.append(path, b"data")
+    lab.fault("log-read-error", BROKER, for_ms=1000, amount=1)
+    assert disk.read("new/a", 0, 4) == b"data"
+    with pytest.raises(StorageError):
+        disk.read("new-0@id/a", 0, 4)
+    assert disk.read("new-0@id/a", 0, 4) == b"data"
+
+
 @covers("remove-voter", "add-voter")
 def test_change_of_the_voters_is_known_to_all_controllers():
     world = World(Seeded(1))
