@@ -158,6 +158,8 @@ class FileDrill(Drill):
                     self._compare(new + path[len(old) :])
 
     def _renamed(self, path: str, target: str) -> None:
+        if len(self._versions.get(target, ())) > 1:  # as after a removal, a running sync no longer finds the old file
+            self._may_be(target, None)
         self._set(target, self._files[path])
         self._set(path, None)
         self._longer.discard(target)
