@@ -231,7 +231,10 @@ class Progress(Rule):
             if state.leader != (first := state.replicas[0]) and first in state.isr and image.brokers[first].active
         ]
         balance()
-        for name, state in () if self._clocks[node].refused else wanted[: partitions.AT_ONCE]:
+        refused = (
+            self._clocks[node].refused or self.observer.damaged
+        )  # after damage, this rule sees no errors of the disk
+        for name, state in () if refused else wanted[: partitions.AT_ONCE]:
             if state.leader != state.replicas[0]:
                 node.fail(f"{name} does not get its preferred leader", Guarantee.PROGRESS)
 

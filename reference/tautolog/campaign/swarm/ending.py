@@ -185,8 +185,10 @@ class SwarmEnding(Ending):
             ]
 
         for _ in range(self.finish_ms // _ASK_AGAIN_MS):
+            # A late reassignment of a client can replace a leader again, before the cluster rests.
+            self._until(lambda: [] if others_lead() else self._cluster_rests())
             if not others_lead():
-                break
+                return
             self._admin.act(self._ask_for_leaders, orders)
             for _ in range(_ASK_AGAIN_MS // 20):
                 if others_lead():
