@@ -232,7 +232,19 @@ class Membership:
             self.protocol = outcome.protocol_name or ""
             self._attempt = 0
             leads = outcome.leader == outcome.member_id and not outcome.skip_assignment
-            self._sync(coordinator, self._assign(outcome) if leads else [])
+            if leads:
+                self._lead(coordinator, epoch, outcome)
+            else:
+                self._sync(coordinator, [])
+
+    def _lead(self, coordinator: Destination, epoch: int, joined: JoinGroupResponse) -> None:
+        """A static leader first waits for the metadata of its topics. After a restart, it would not know that it must assign again."""
+        if epoch != self._epoch:
+            return
+        if self.joined_as is not None and any(topic not in self.client.topics for topic in self.topics):
+            self.client.after(self.client.backoff_ms(0), lambda: self._lead(coordinator, epoch, joined))
+        else:
+            self._sync(coordinator, self._assign(joined))
 
     def _assign(self, joined: JoinGroupResponse) -> list[SyncGroupRequestAssignment]:
         """Assign partitions to all members, as the leader of the group."""
