@@ -48,7 +48,7 @@ class _Clock:
     last_step_ms: int = 0
     looked_ms: int = 0
     disturbed: bool = False
-    """Whether the disk was slow or has refused a call since the last look."""
+    """Whether the processor or the disk was slow, or the disk has refused a call, since the last look."""
     refused: bool = False
     syncs: list[tuple[Any, int]] = attrs.field(factory=list)
     due: dict[str, tuple[int, int]] = attrs.field(factory=dict)
@@ -89,6 +89,10 @@ class Progress(Rule):
         """Count the time."""
         clock = self._clocks[node]
         clock.working_ms += min(now.monotonic_ms - clock.last_step_ms, _LONGEST_STEP_MS)
+        if now.monotonic_ms - clock.last_step_ms > _SLOW_SYNC_MS and node.broker.slices.busy:
+            # A slice was long on a slow processor, so the jobs that take turns with it are late.
+            wake_ms = node.broker.next_wake()
+            clock.disturbed |= wake_ms is not None and now.monotonic_ms - wake_ms > _SLOW_SYNC_MS
         clock.last_step_ms = now.monotonic_ms
         if clock.syncs and node.step == "durable":
             for number, (mark, since_ms) in enumerate(clock.syncs):
