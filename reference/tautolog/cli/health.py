@@ -26,8 +26,8 @@ from tautolog.client.health import Problem, Severity
 def health(*, cluster: Cluster, seconds: float, as_json: bool) -> int:
     """Print each problem of the cluster, and what to do.
 
-    The exit code is 0 only if there is a controller, each broker runs, each voter counts, and each partition has a leader and all
-    replicas in sync. It is 2 if the user may not check all this. Warnings do not change it.
+    The exit code is 0 only if there is a controller, each broker runs, each voter counts, no broker reports an error of its own, and
+    each partition has a leader and all replicas in sync. It is 2 if the user may not check all this. Warnings do not change it.
     """
     with printing.status() as status:
         found = client_health.wait(cluster, seconds, lambda earlier: status(f"waiting: {earlier[0].text}"))

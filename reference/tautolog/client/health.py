@@ -1,7 +1,7 @@
 """Finds what is wrong with a cluster, and says what to do. `tautolog.net.health` counts the same kinds of problems for the metrics.
 
-A cluster is healthy if it has a controller, each broker runs, each voter counts, and each partition has a leader and all its replicas
-in sync. A replica that a move is adding does not have to be in sync.
+A cluster is healthy if it has a controller, each broker runs, each voter counts, no broker reports an error of its own, and each
+partition has a leader and all its replicas in sync. A replica that a move is adding does not have to be in sync.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tautolog.client.admin.placement import Move
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link, Unanswered, Unsupported, connect
-from tautolog.client.reading import partitions, quorum
+from tautolog.client.reading import own_problems, partitions, quorum
 from tautolog.client.reading.partitions import NOBODY, Partition, View
 from tautolog.core.quorum.standing import Quorum, State
 from tautolog.core.topic_partition import TopicPartition
@@ -28,6 +28,8 @@ from tautolog.text import count
 NAMED: Final = 3
 """The text of a problem names so many partitions."""
 PAUSE_SECONDS: Final = 0.5
+ANSWER_MS: Final = 3000
+"""A broker that needs longer counts as down."""
 
 
 class Severity(StrEnum):
@@ -70,8 +72,10 @@ def problems(link: Link, view: View | None = None) -> list[Problem]:
     A caller that has just read a `view` over this link can pass it.
     """
     view = view or partitions.look(link)
-    running = [node_id for node_id, broker in view.brokers.items() if broker is not None]
-    found = []
+    found = list(of_reported(own_problems.read(link, view)))  # these come first, because they cause others
+    # A broker that has stopped answering since the view may have a problem that it did not report.
+    view = attrs.evolve(view, brokers=view.brokers | dict.fromkeys(link.silent.intersection(view.brokers)))
+    running = view.running
     moves: dict[TopicPartition, Move] = {}
     try:
         if view.controller == NOBODY:
@@ -79,7 +83,7 @@ def problems(link: Link, view: View | None = None) -> list[Problem]:
         else:
             with suppress(Unsupported):  # a Kafka with ZooKeeper has no voters
                 found += of_quorum(quorum.read(link, running))
-            moves = reassignments.ongoing(link)
+            moves = reassignments.ongoing(link, retry=False)
             found += of_moves(moves.values(), running, _throttled(link, running))
     except Unsupported:
         pass  # before Kafka 2.4, only ZooKeeper knows the moves
@@ -99,7 +103,7 @@ def wait(cluster: Cluster, seconds: float, seen: Callable[[list[Problem]], None]
     deadline = time.monotonic() + seconds
     while True:
         try:
-            with connect(cluster) as link:
+            with connect(cluster, ANSWER_MS) as link:
                 found = problems(link)
         except Failed as error:
             advice = "start the brokers, or check --bootstrap and the client configs"
@@ -116,6 +120,15 @@ def _throttled(link: Link, running: Iterable[int]) -> list[int]:
         with suppress(Failed):  # this gives only a warning, so a user who may not read configs can check the health
             found += throttles.rates(link, [node_id])
     return found
+
+
+def of_reported(found: Iterable[own_problems.Reported]) -> Iterator[Problem]:
+    """The problems that brokers report about themselves."""
+    for one in found:
+        severity = Severity(one.severity) if one.severity in list(Severity) else Severity.ERROR
+        yield Problem(
+            severity, one.kind, f"broker {one.node_id} {one.text}", one.advice, (one.node_id,), one.partitions
+        )
 
 
 def of_quorum(found: Quorum) -> Iterator[Problem]:

@@ -7,9 +7,10 @@ drop the error messages of others, and one broker that is down fails a whole cal
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from tautolog.client.cluster import BROKEN, TIMEOUT_SECONDS, Cluster
 from tautolog.client.errors import Failed
@@ -23,6 +24,9 @@ CHANGE_MS: Final = 30_000
 """The timeout for a request that may wait for the controller."""
 FIRST: Final = -2
 """In place of a node id: the broker that answered at a bootstrap address."""
+MOST_THREADS: Final = 32
+
+Result = TypeVar("Result")
 
 
 class Unanswered(Failed):
@@ -95,6 +99,11 @@ class Link:
                 if FIRST in self._connections:
                     self._connections[node_id] = self._connections.pop(FIRST)
 
+    def each(self, nodes: Collection[int], ask: Callable[[int], Result]) -> dict[int, Result]:
+        """Call `ask` for all these brokers at once, so that those that hang cost one timeout together. It may use only its broker."""
+        with ThreadPoolExecutor(MOST_THREADS, "link") as pool:
+            return dict(zip(nodes, pool.map(ask, nodes), strict=True))
+
     def maybe(self, node_id: int, api: Api, body: Message) -> Any:
         """Return the answer of a broker, or None."""
         if node_id in self.silent:
@@ -139,8 +148,8 @@ class Link:
                 return node_id
         raise Unanswered(f"no broker of {self.cluster} answers")
 
-    def ask_controller(self, api: Api, body: Message) -> Any:
-        """Return the answer of the controller, also across an election. The controller may get the request twice."""
+    def ask_controller(self, api: Api, body: Message, *, retry: bool = True) -> Any:
+        """Return the answer of the controller. With `retry` also across an election, so the controller may get the request twice."""
         deadline = None
         while True:
             try:
@@ -154,7 +163,7 @@ class Link:
                     return answer
                 failure = Unanswered(f"{self.cluster} has no active controller")
             deadline = deadline or time.monotonic() + TIMEOUT_SECONDS
-            if time.monotonic() > deadline:
+            if not retry or time.monotonic() > deadline:
                 raise failure
             time.sleep(0.2)
             self.metadata([])

@@ -24,7 +24,7 @@ def _quorum(link: Link, view: View) -> Row:
     if view.controller == NOBODY:  # the request would only wait for its timeout
         return {"error": "there is no active controller, and only it knows the state of the voters"}
     try:
-        found = quorum.read(link, [node_id for node_id, broker in view.brokers.items() if broker is not None])
+        found = quorum.read(link, view.running)
     except Unsupported:
         return {"error": "this cluster does not describe a quorum: it uses ZooKeeper, or another protocol"}
     except Failed as error:

@@ -31,6 +31,7 @@ from tautolog.core.node import (
     Token,
 )
 from tautolog.core.ports import Chance, Instant, NewerDataError, Storage, SyncFailed
+from tautolog.core.problems import Problems
 from tautolog.core.protections import Protection
 from tautolog.core.situations import Situation
 from tautolog.core.slices import Slices
@@ -81,6 +82,7 @@ class Runtime:
         self.slices = Slices(self.timers, lambda: self.now, self.contain, self.recover)
         self.outbox: list[Effect] = []
         self.loggers = Loggers()
+        self.problems = Problems()
         self.traffic: defaultdict[bytes, Traffic] | None = None
         """The totals of each topic id, if the server wants metrics."""
         self._calls: dict[int, Then] = {}

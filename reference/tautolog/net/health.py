@@ -12,14 +12,14 @@ from typing import Final
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.partition.throttles import RATES
+from tautolog.core.problems import SEVERITIES as OWN_SEVERITIES
 from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.standing import Quorum, State, of_answer
 
 _OF_VOTERS: Final = {State.NEW_DISK: "voter-disk-replaced", State.SILENT: "voter-silent", State.BEHIND: "voter-behind"}
 _ERRORS: Final = "no-controller", *_OF_VOTERS.values(), "broker-down", "no-leader", "under-min-isr", "under-replicated"
-SEVERITIES: Final = dict.fromkeys(_ERRORS, "error") | dict.fromkeys(
-    ("two-voters", "moving", "throttle-left"), "warning"
-)
+_WARNINGS: Final = "two-voters", "moving", "throttle-left"
+SEVERITIES: Final = dict.fromkeys(_ERRORS, "error") | dict.fromkeys(_WARNINGS, "warning") | OWN_SEVERITIES
 
 
 def why_not_ready(broker: Broker) -> str | None:
@@ -41,9 +41,14 @@ def quorum(broker: Broker) -> Quorum | None:
 
 
 def problems(broker: Broker) -> dict[str, int]:
-    """Count the nodes or partitions with each kind of problem. Other nodes than the active controller know only whether there is one."""
+    """Count the nodes or partitions with each kind of problem.
+
+    Other nodes than the active controller know only their own problems, and whether there is a controller.
+    """
     counts = dict.fromkeys(SEVERITIES, 0)
     counts["no-controller"] = int(not _has_controller(broker))
+    for own in broker.problems.now():
+        counts[own.kind] += len(own.partitions) or 1
     found = quorum(broker)
     if found is None:
         return counts

@@ -31,9 +31,9 @@ _NOTHING_TO_DO: Final = frozenset(
 )
 
 
-def ongoing(link: Link) -> dict[TopicPartition, Move]:
+def ongoing(link: Link, *, retry: bool = True) -> dict[TopicPartition, Move]:
     """Return the moves that have begun and not ended."""
-    answer = link.ask_controller(LIST_REASSIGNMENTS, ListPartitionReassignmentsRequest(CHANGE_MS))
+    answer = link.ask_controller(LIST_REASSIGNMENTS, ListPartitionReassignmentsRequest(CHANGE_MS), retry=retry)
     link.cluster.check("the list of moves", answer)
     moves = (
         Move(

@@ -94,7 +94,7 @@ class Reader:
     def _read(self, link: Link, more: Callable[[Link, View], Row] | None) -> Overview:
         view = partitions.look(link)
         added = {} if more is None else more(link, view)
-        up = [node_id for node_id, broker in view.brokers.items() if broker is not None]
+        up = view.running
         listed, error = groups.listed(link, up)
         found = [groups.read(link, group) for group in listed]
         committed = {

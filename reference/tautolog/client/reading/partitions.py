@@ -59,6 +59,13 @@ class View:
     controller: int
     brokers: dict[int, Any]
     partitions: list[Partition]
+    fenced: dict[int, tuple[str, int]] = attrs.field(factory=dict)
+    """The addresses of the brokers that are registered, but get no clients."""
+
+    @property
+    def running(self) -> list[int]:
+        """The brokers that serve clients."""
+        return [node_id for node_id, broker in self.brokers.items() if broker is not None]
 
     def nodes(self) -> list[dict[str, Any]]:
         """Describe each broker that is registered or has replicas, and the active controller."""
@@ -86,16 +93,19 @@ def look(link: Link) -> View:
     """Read the brokers, the leaders and the followers."""
     metadata = link.metadata()
     states = _states(metadata)
-    brokers: dict[int, Any] = {}
-    ends = {}
-    for broker in metadata.brokers:
-        node_id = broker.node_id
+    ends: dict[int, dict[TopicPartition, int]] = {}
+
+    def ask(node_id: int) -> Any:
         copied = [at for at, state in states.items() if len(state.replica_nodes) > 1 and node_id in state.replica_nodes]
         ends[node_id] = _offsets_of(link, node_id, copied, LATEST, ANY_REPLICA)
-        registered = link.maybe(node_id, DESCRIBE_CLUSTER, DescribeClusterRequest(include_fenced_brokers=True))
-        for other in registered.brokers if registered else ():
-            brokers.setdefault(other.broker_id, None)
-        brokers[node_id] = None if node_id in link.silent else broker
+        return link.maybe(node_id, DESCRIBE_CLUSTER, DescribeClusterRequest(include_fenced_brokers=True))
+
+    listed = {broker.node_id: broker for broker in metadata.brokers}
+    registered = [other for answer in link.each(listed, ask).values() if answer for other in answer.brokers]
+    fenced = {other.broker_id: (other.host, other.port) for other in registered if other.broker_id not in listed}
+    brokers = {
+        node_id: None if node_id in link.silent else listed.get(node_id) for node_id in sorted({*listed, *fenced})
+    }
     partitions = []
     for partition, state in sorted(states.items()):
         end = ends.get(state.leader_id, {}).get(partition)
@@ -105,7 +115,7 @@ def look(link: Link) -> View:
                 own = ends.get(node_id, {}).get(partition)
                 lag[node_id] = None if own is None or end is None else max(0, end - own)
         partitions.append(Partition(*partition, state.leader_id, state.replica_nodes, state.isr_nodes, lag))
-    return View(metadata.cluster_id, _controller(link, metadata), brokers, partitions)
+    return View(metadata.cluster_id, _controller(link, metadata), brokers, partitions, fenced)
 
 
 def leaders(metadata: MetadataResponse) -> dict[TopicPartition, int]:

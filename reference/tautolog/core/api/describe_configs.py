@@ -2,7 +2,7 @@
 
 The answer has all configs of Kafka 4.4, with their source. The values of passwords are not shown. `docs/reference/configs.md` says which configs
 have an effect. A request that names `allow.everyone.if.no.acl.found` gets its value, which Kafka hides. The rates of replication
-throttles are listed only while they are set.
+throttles are listed only while they are set. A request that names `tautolog.problems` gets the problems of the broker, as JSON.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable
 
+from tautolog.core import problems
 from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.definitions import Definition, Resource, Source
 from tautolog.core.configs.effective import Synonym
@@ -119,6 +120,11 @@ def _broker(broker: Services, wanted: Collection[str]) -> Iterable[_Result]:
     ]
     unknown = dict.fromkeys(name for _, layer in config.all_layers() for name in layer if name not in known)
     entries += (_unlisted(config.text(name), effective.broker_synonyms(config, name), name) for name in unknown)
+    if problems.CONFIG in wanted:
+        entries = [entry for entry in entries if entry.name != problems.CONFIG]  # anybody may set an unknown config
+        entries.append(
+            _Result(problems.CONFIG, broker.problems.as_json(), read_only=True, config_source=Source.DEFAULT)
+        )
     return entries
 
 

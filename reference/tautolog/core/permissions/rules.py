@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, TypeAlias
 
+from tautolog.core import problems
 from tautolog.core.api import find_coordinator
 from tautolog.core.api.metadata import NOT_ASKED
 from tautolog.core.configs.definitions import Resource
@@ -80,11 +81,17 @@ def _limit_operations(check: Check, kind: ResourceType, name: str, part: Any, fi
         setattr(part, field, getattr(part, field) & permitted)
 
 
+def _asks_for_problems(part: Any) -> bool:
+    return bool(part.resource_type == Resource.BROKER and part.configuration_keys == [problems.CONFIG])
+
+
 def _configs(operation: Operation) -> Step:
     kinds = {Resource.TOPIC: TOPIC, Resource.GROUP: GROUP}
 
     def refusal(check: Check, part: Any) -> Refusal | None:
         kind = kinds.get(part.resource_type)
+        if operation is DESCRIBE_CONFIGS and _asks_for_problems(part) and check.allows(DESCRIBE, CLUSTER, CLUSTER_NAME):
+            return None  # they are no configs, and `cluster health` needs only this permission
         return check.lacks(operation, CLUSTER) if kind is None else check.lacks(operation, kind, part)
 
     return lambda check: check.remove(partial(refusal, check))

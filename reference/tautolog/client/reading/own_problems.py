@@ -1,0 +1,80 @@
+"""Asks brokers for the problems that only they can see (`tautolog.core.problems`). Other Kafkas and older releases report none."""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+from typing import Final, NamedTuple
+
+from tautolog.client.admin.configs import BROKER, DESCRIBE_CONFIGS
+from tautolog.client.cluster import BROKEN
+from tautolog.client.link import Link
+from tautolog.client.reading.partitions import View
+from tautolog.core import problems
+from tautolog.core.messages.describe_configs import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResponse,
+)
+from tautolog.core.topic_partition import TopicPartition
+from tautolog.text import escaped
+
+FENCED_ANSWER_MS: Final = 500
+"""A fenced broker may say why it is fenced. But it is reported anyway, and it often hangs, so its answer is not worth a long wait."""
+
+
+class Reported(NamedTuple):
+    """One problem of a broker. A newer broker may report a kind or a severity that this program does not know."""
+
+    node_id: int
+    severity: str
+    kind: str
+    text: str
+    advice: str
+    partitions: tuple[TopicPartition, ...]
+
+
+def read(link: Link, view: View) -> list[Reported]:
+    """Ask all running and all fenced brokers at once."""
+
+    def ask(node_id: int) -> DescribeConfigsResponse | None:
+        body = DescribeConfigsRequest([DescribeConfigsResource(BROKER, str(node_id), [problems.CONFIG])])
+        answer: DescribeConfigsResponse | None
+        if node_id not in view.fenced:
+            answer = link.maybe(node_id, DESCRIBE_CONFIGS, body)
+            return answer
+        try:
+            with closing(link.cluster.connection(view.fenced[node_id], FENCED_ANSWER_MS)) as connection:
+                version = connection.version(DESCRIBE_CONFIGS)
+                answer = None if version is None else connection.ask(DESCRIBE_CONFIGS.key, version, body)
+        except BROKEN:
+            return None
+        return answer
+
+    return [
+        problem
+        for node_id, answer in link.each(sorted({*view.running, *view.fenced}), ask).items()
+        for result in (answer.results if answer else ())
+        for config in result.configs
+        if config.name == problems.CONFIG and config.value
+        for problem in parse(node_id, config.value)
+    ]
+
+
+def parse(node_id: int, value: str) -> list[Reported]:
+    """Read the value of the config. A value that cannot be read is a problem, too, because it may hide one."""
+    try:
+        return [
+            Reported(
+                node_id,
+                escaped(one["severity"]),
+                escaped(one["kind"]),
+                escaped(one["text"]),
+                escaped(one["advice"]),
+                tuple((escaped(topic), int(index)) for topic, index in one["partitions"]),
+            )
+            for one in json.loads(value)
+        ]
+    except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError):
+        text, advice = "reports its problems in an unknown form", "use the version of tautolog that the broker has"
+        return [Reported(node_id, "unknown", "not-checked", text, advice, ())]
