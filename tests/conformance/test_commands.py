@@ -37,6 +37,8 @@ SETTINGS = {
 
 
 class OursWithDisks(Ours):
+    needs_help_to_vote = False
+
     def replace_disk(self, number):
         folder = self.brokers.data / str(number)
         config = (folder / "node.toml").read_bytes()
@@ -47,6 +49,8 @@ class OursWithDisks(Ours):
 
 class KafkaWithDisks(Kafka):
     """Its voters can change (KIP-853). That must be chosen when the disks are formatted."""
+
+    needs_help_to_vote = True
 
     def __init__(self, folder):
         nodes = [ApacheKafka(folder / str(number), heap="256m", node_id=number) for number in (1, 2, 3)]
@@ -319,9 +323,12 @@ def test_new_disk_gets_its_vote_and_a_stopped_broker_is_removed(operator):
     with operator.stopped(3):
         assert "voter 3 does not count" in operator.run("cluster voters remove 2", 1)
         operator.brokers.replace_disk(3)
-    wait_for(lambda: operator.problems() == {"voter-disk-replaced"})
-    assert "run: tautolog cluster voters add 3" in operator.run("cluster health", 1)
-    assert operator.json("cluster voters add 3")["change"] == "replaced"
+    if operator.brokers.needs_help_to_vote:
+        wait_for(lambda: operator.problems() == {"voter-disk-replaced"})
+        assert "run: tautolog cluster voters add 3" in operator.run("cluster health", 1)
+        assert operator.json("cluster voters add 3")["change"] == "replaced"
+    else:  # the command competes with the node, and either may be faster
+        assert operator.json("cluster voters add 3")["change"] in {"replaced", "unchanged"}
     operator.settle()
 
     with operator.stopped(1):  # now the cluster needs the vote of node 3

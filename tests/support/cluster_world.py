@@ -6,7 +6,7 @@ those that hold after all faults.
 
 from __future__ import annotations
 
-from support.nodes import CLIENTS, Chance, NodeProcess, Nodes, directory_id
+from support.nodes import CLIENTS, Chance, NodeProcess, Nodes
 from support.stepper import WALL_MS
 from tautolog.campaign.checks.samples import Invariants
 from tautolog.core.broker import Broker
@@ -43,7 +43,7 @@ class BrokerProcess(NodeProcess):
             endpoint=("host", CLIENTS + self.node_id),
             node_endpoint=("host", world.moved + self.node_id),
             voters=world.voters,
-            directory_id=directory_id(self.node_id),
+            directory_id=self.directory_id,
             kept_data=self.kept_data,
             settings=world.settings | {"broker.rack": f"rack-{self.node_id}"},
             without=world.without,

@@ -58,6 +58,7 @@ class NodeProcess(Stepper):
         self.node_id = node_id
         self.node = None
         self.disk = SimDisk(Chance(world.rng))
+        self.directory_id = directory_id(node_id)
         self.life = 0
         self.up = self.ready = self.paused = False
         self.held = []
@@ -87,6 +88,14 @@ class NodeProcess(Stepper):
         self.kill()
         self.disk.power_cut()
         self.kept_data = False
+
+    def replace_disk(self, other=None):
+        """End the process, and give it an empty disk or the result of an earlier call. Return the disk that it had."""
+        self.kill()
+        old = self.disk, self.directory_id
+        self.disk, self.directory_id = other or (SimDisk(Chance(self.world.rng)), self.world.rng.randbytes(16))
+        self.kept_data = other is not None
+        return old
 
     def resume(self):
         self.paused, held, self.held = False, self.held, []

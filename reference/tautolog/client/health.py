@@ -137,10 +137,11 @@ def of_quorum(found: Quorum) -> Iterator[Problem]:
     for node_id, voter in found.voters.items():
         if voter.state is State.NEW_DISK:
             kind, text = "voter-disk-replaced", "runs with a new disk, so its vote does not count"
-            advice = f"run: tautolog cluster voters add {node_id}"
+            advice = "wait: Tautolog gives it the vote when it has copied the metadata; if this stays, run: "
+            advice += f"tautolog cluster voters add {node_id}"
         elif voter.state is State.SILENT:
             kind, text = "voter-silent", "does not fetch the metadata, so its vote does not count"
-            advice = f"start node {node_id}, or check its network; if its disk is new or it will not return, run: "
+            advice = f"start node {node_id}, or check its network; if it will not return, run: "
             advice += f"tautolog cluster voters remove {node_id}"
         elif voter.state is State.BEHIND:
             kind, text = "voter-behind", "lacks records of the metadata log"

@@ -103,8 +103,9 @@ class Services(Runtime):
         identity = {"node.id": str(node_id), "broker.id": str(node_id), "process.roles": "broker,controller"}
         self.config = config = BrokerConfig(identity | dict(settings or {}))
         self.metadata = Metadata()
+        as_voter = VoterEndpoint(CONTROLLERS, *self.node_endpoint)
         if voters is not None and not voters:
-            voters = [Voter(node_id, directory_id, [VoterEndpoint(CONTROLLERS, *self.node_endpoint)])]
+            voters = [Voter(node_id, directory_id, [as_voter])]
         self.quorum = Quorum(
             self,
             self,
@@ -113,6 +114,8 @@ class Services(Runtime):
             cluster_id=cluster_id,
             voters=Voters(voters or ()),
             timing=_timing(config),
+            endpoint=as_voter if "controller" in config.get_list("process.roles") else None,
+            auto_join=config.get_bool("controller.quorum.auto.join.enable"),
         )
         self.controller = Controller(self, self.quorum, self.metadata, config)
         self.brokers = Brokers(self.controller)

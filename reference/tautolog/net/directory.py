@@ -42,7 +42,7 @@ class Identity(NamedTuple):
     cluster_id: str
     node_id: int
     directory_id: bytes = bytes(16)
-    """A unique id of this directory. It is zero in directories of older versions."""
+    """A unique id of this directory. It is zero in a directory of an older version, until `claim` gives it one."""
     voters: str = ""
     """The voters that the node has found at its first start, in the form of `controller.quorum.voters`."""
 
@@ -70,7 +70,11 @@ def claim(
         if identity is None:
             node_id = 1 if node_id is None else node_id
             identity = Identity(cluster_id or fresh_id(system), node_id, system.urandom(16), voters)
-        if (_marker(root, system) or {}).get(VERSION) != str(data_version.CURRENT):
+        # Without an id of its own, any disk would count as this voter.
+        unnamed = not any(identity.directory_id)
+        if unnamed:
+            identity = identity._replace(directory_id=system.urandom(16))
+        if unnamed or (_marker(root, system) or {}).get(VERSION) != str(data_version.CURRENT):
             _write_marker(root, identity, system)
         write_file(system, f"{root}/{PID}", b"%d\n" % system.getpid())
     except BaseException as error:

@@ -73,7 +73,8 @@ def _has_controller(broker: Broker) -> bool:
         return role.has_leader
     found = quorum(broker)
     # A controller cannot commit without a majority of voters that count, even if a majority of the nodes fetches from it.
-    return found is not None and found.spare >= 0
+    voters = broker.quorum.voters
+    return found is not None and sum(found.voters[node_id].follows for node_id in voters.ids) >= voters.majority
 
 
 def _running(broker: Broker) -> list[int]:

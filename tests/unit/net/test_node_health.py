@@ -3,7 +3,6 @@
 import re
 from pathlib import Path
 
-from support import cluster_world
 from support.cluster_world import ClusterWorld
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.messages.alter_partition_reassignments import (
@@ -72,14 +71,12 @@ def test_active_controller_counts_the_problems_of_a_dead_broker():
     assert health.why_not_ready(world.processes[other].broker) is None
 
 
-def test_voter_with_a_new_disk_does_not_count_and_the_next_failure_is_visible(monkeypatch):
+def test_voter_with_a_new_disk_does_not_count_and_the_next_failure_is_visible():
     world, active, other, replaced = cluster()
     process = world.processes[replaced]
-    process.kill()
-    process.disk, process.kept_data = type(process)(world, replaced).disk, False
-    monkeypatch.setattr(cluster_world, "directory_id", lambda _: b"n" * 16)
+    process.replace_disk()
     process.start()
-    assert world.run(10_000, lambda: process.ready)
+    world.run(500)  # it gets the vote when the old disk has been silent for longer
     assert problems(world, active) == {"voter-disk-replaced": 1}
     assert health.quorum(world.processes[active].broker).spare == 0
     world.processes[other].kill()

@@ -144,7 +144,7 @@ class VoterSets(Rule):
             for batch in batches:
                 for record in batch_records(data, batch) if batch.is_control else ():
                     if control_type(record) == ControlType.KRAFT_VOTERS:
-                        sets.append((record.offset, read_voters(record)))
+                        sets.append((record.offset, read_voters(record).voters))
 
         def truncate(truncate: Callable[[int], None], end_offset: int) -> None:
             truncate(end_offset)
@@ -152,7 +152,7 @@ class VoterSets(Rule):
             self.look(node)
 
         def restored(restored: Callable[[Snapshot], None], content: Snapshot) -> None:
-            sets[:] = [first] if content.voters is None else [first, (log.snapshot.offset - 1, content.voters)]
+            sets[:] = [first] if content.voters is None else [first, (log.snapshot.offset - 1, list(content.voters))]
             self.look(node)
             restored(content)
 

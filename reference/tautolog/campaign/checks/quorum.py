@@ -254,7 +254,7 @@ class MetadataLog(Rule):
         quorum = node.broker.quorum
         reported = self._reported.get((node, quorum.epoch), {})
         for record in () if self.observer.damaged else entry.records:
-            for voter in read_voters(record) if control_type(record) == ControlType.KRAFT_VOTERS else ():
+            for voter in read_voters(record).voters if control_type(record) == ControlType.KRAFT_VOTERS else ():
                 known = reported.get((voter.voter_id, voter.voter_directory_id), -1)
                 if voter.voter_id not in before and known < quorum.high_watermark:
                     self._wrong_change = (

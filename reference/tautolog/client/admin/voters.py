@@ -47,8 +47,7 @@ def add(link: Link, node_id: int, address: tuple[str, int] | None, say: Say) -> 
     found = _settled(link)
     old = found.voters.get(node_id)
     if old is not None and old.state is State.SILENT:
-        advice = f"start it; if it runs with a new disk, first run: tautolog cluster voters remove {node_id}"
-        raise Failed(f"node {node_id} is a voter, but does not fetch the metadata: {advice}")
+        raise Failed(f"node {node_id} is a voter, but does not fetch the metadata: start it")
     if old is not None and old.state is not State.NEW_DISK:
         if address is not None and address not in [listener[1:] for listener in old.listeners]:
             raise Failed(f"node {node_id} is a voter with another address: remove it first")
@@ -79,7 +78,8 @@ def remove(link: Link, node_id: int) -> None:
     found = _settled(link)
     if node_id not in found.voters:
         raise Failed(f"node {node_id} is no voter of {link.cluster}; the voters are {_ids(found)}")
-    _remove(link, found, found.voters[node_id])
+    while node_id in found.voters:  # a new disk may get the vote of the old one meanwhile
+        found = _remove(link, found, found.voters[node_id])
 
 
 def check_removal(found: Quorum, node_id: int) -> None:
@@ -108,25 +108,31 @@ def _settled(link: Link) -> Quorum:
     return _until(link, settled, f"{link.cluster} has no active controller")
 
 
-def _remove(link: Link, found: Quorum, voter: Member) -> None:
+def _remove(link: Link, found: Quorum, voter: Member) -> Quorum:
+    """Take the vote from this disk, and return the quorum without it."""
     check_removal(found, voter.node_id)
     request = RemoveRaftVoterRequest(link.metadata([]).cluster_id, voter.node_id, voter.directory_id)
     _change(link, REMOVE_VOTER, request, f"the removal of voter {voter.node_id}", ErrorCode.VOTER_NOT_FOUND)
 
     def removed(now: Quorum) -> bool:
-        return voter.node_id not in now.voters and now.leader != voter.node_id
+        if voter.node_id in now.voters:
+            return now.voters[voter.node_id].directory_id != voter.directory_id
+        return now.leader != voter.node_id
 
-    _until(link, removed, f"node {voter.node_id} is still a voter")
+    return _until(link, removed, f"node {voter.node_id} is still a voter")
 
 
 def _caught_up(link: Link, node_id: int, say: Say) -> Member:
+    """Return the disk with which the node runs. It may have become a voter by itself."""
+
     def follows(now: Quorum) -> bool:
-        if node_id in now.observers and now.observers[node_id].follows:
+        if (disk := now.observers.get(node_id) or now.voters.get(node_id)) is not None and disk.follows:
             return True
         say(f"waiting until node {node_id} has copied the metadata")
         return False
 
-    return _until(link, follows, f"node {node_id} does not catch up with the metadata log").observers[node_id]
+    found = _until(link, follows, f"node {node_id} does not catch up with the metadata log")
+    return found.observers.get(node_id) or found.voters[node_id]
 
 
 def _until(link: Link, condition: Callable[[Quorum], bool], failure: str) -> Quorum:

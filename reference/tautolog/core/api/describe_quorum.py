@@ -1,7 +1,6 @@
 """DescribeQuorum, versions 0-2: show the members of the metadata quorum and their positions (KIP-836).
 
-A voter whose disk was replaced has the id of its old directory and no position, because its fetches no longer count. Kafka also lists the
-new disk as an observer. Tautolog does so when the voter is removed.
+A voter whose disk was replaced has the id of its old directory, and the new disk is an observer, until the new disk has the vote.
 """
 
 from __future__ import annotations

@@ -50,7 +50,6 @@ class Rule(NamedTuple):
 
 RULES: Final[Mapping[str, Rule]] = {
     "assignors": Rule("Tautolog has the assignors uniform and range", {"uniform", "range"}.issuperset),
-    "auto-join": Rule("a controller does not join the voters by itself; list it in controller.quorum.voters"),
     "cipher-suites": Rule("a choice of cipher suites is not supported; the defaults of Python's ssl apply"),
     "config-providers": Rule("Tautolog has no config providers, so it would take ${...} as the value itself"),
     "delegation-tokens": Rule("Tautolog has no delegation tokens"),

@@ -306,7 +306,7 @@ controller.quorum.election.backoff.max.ms|works|int|1000|0..|high
 controller.quorum.append.linger.ms|unused|int|25|0..|medium
 controller.quorum.request.timeout.ms|works|int|2000|0..|medium
 controller.quorum.retry.backoff.ms|works|int|20|0..|low
-controller.quorum.auto.join.enable|refused auto-join|boolean|false||low
+controller.quorum.auto.join.enable|works|boolean|false||low
 controller.quorum.fetch.snapshot.max.bytes|unused|int|1048576|1..|low
 controller.quorum.fetch.max.bytes|works|int|1048576|1..|low
 metrics.num.samples|unused|int|2|1..|low

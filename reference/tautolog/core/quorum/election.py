@@ -4,6 +4,9 @@ First, a voter asks the others for a pre-vote in the current epoch (KIP-996). Th
 was disconnected does not disturb a working leader when it comes back. After a majority of pre-votes, the voter
 enters the next epoch, votes for itself and asks for votes.
 
+A voter with an empty log needs the pre-votes of all voters. A voter that does not answer may have the history of a cluster, and a majority
+of new disks would found a second one beside it.
+
 A vote must survive a crash, so it is sent after a sync. A pre-vote and a refusal promise nothing, and are sent at once.
 """
 
@@ -117,12 +120,13 @@ class Election:
     def _count(self) -> None:
         member = self._member
         voters = member.voters
-        if sum(voter in voters for voter in self._granted) >= voters.majority:
+        needed = len(voters) if self._pre_vote and member.may_be_new else voters.majority
+        if sum(voter in voters for voter in self._granted) >= needed:
             if self._pre_vote:
                 member.become_candidate()
             else:
                 member.become_leader(list(self._granted))
-        elif self._refused and len(voters) - len(self._refused | self._unreachable) < voters.majority:
+        elif self._refused and len(voters) - len(self._refused | self._unreachable) < needed:
             self._lost()
 
     def _lost(self) -> None:

@@ -108,7 +108,7 @@ class Follower:
 
     def _seek(self) -> None:
         """Ask one voter after the other for the leader."""
-        others = self._member.others()
+        others = self._member.contacts()
         if self._left or not others:
             return
         self._asked += 1
@@ -213,6 +213,9 @@ class Follower:
         for endpoint in answer.node_endpoints:
             self._member.note_address(endpoint.node_id, endpoint.host, endpoint.port)
         data = answer.responses[0].partitions[0]
+        if data.error_code == ErrorCode.UNKNOWN_TOPIC_ID:
+            # This is a listener for clients. A single broker has no other one, so its first records name that address.
+            self._member.not_reached(node_id)
         self._member.learn_epoch(data.current_leader.leader_epoch, data.current_leader.leader_id, node_id)
         if self._over():  # `learn_epoch` may have ended this term
             return
@@ -233,6 +236,8 @@ class Follower:
         self._expect_as_new_voter()
         if again:
             self._fetch(node_id)
+        if not self._left and not self._member.behind and data.diverging_epoch.epoch < 0:
+            self._member.caught_up()
 
     def _take(self, data: PartitionData) -> bool:
         """Process an answer of the leader (`fetch_first_record`, `fetch` and `truncate` in the model).
@@ -241,6 +246,7 @@ class Follower:
         """
         member = self._member
         log = member.log
+        member.behind = data.snapshot_id.end_offset >= 0 or data.high_watermark > log.end_offset
         if data.snapshot_id.end_offset >= 0:
             snapshot = SnapshotId(data.snapshot_id.end_offset, data.snapshot_id.epoch)
             self._fetch_snapshot(snapshot, bytearray())
@@ -253,6 +259,7 @@ class Follower:
             return True
         if data.records:
             log.append_fetched(data.records)
+            member.behind = data.high_watermark > log.end_offset
         # The leader has compared the logs, so this one is a prefix of its own. It may have committed more than it has sent.
         self._member.advance_high_watermark(min(data.high_watermark, log.end_offset))
         return True

@@ -17,6 +17,7 @@ import attrs
 from tautolog.core.control import VOTES
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import api_keys
+from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.messages.begin_quorum_epoch import (
     BeginQuorumEpochRequest,
     BeginQuorumEpochRequestPartitionData,
@@ -92,20 +93,27 @@ class Leader:
         self._check: Timer | None = None
         self._began = member.runtime.now.monotonic_ms
         self._epoch_start = member.log.end_offset
-        self._receiving_ms: dict[int, int] = {}
+        self._receiving_ms: dict[tuple[int, bytes], int] = {}
         self._silent: list[int] = []
         self.progress: dict[int, Progress] = {}
+        """By node id: the disk that has fetched last."""
+        self.disks: dict[tuple[int, bytes], Progress] = {}
+        """By node id and directory id. A node has two entries if its disk was replaced, or if two processes have its id."""
         self.active = False
 
     def start(self) -> None:
         """Append the first record of the epoch, without which no earlier record could be committed, and inform the voters."""
         member = self._member
         records = [leader_change(member.node_id, member.voters.ids, list(self._granted))]
-        if member.log.voters.latest_offset < 0 and member.voters.complete:
-            records += [kraft_version(1), voters_record(list(member.voters))]
+        voters = member.voters
+        if len(voters) == 1 and member.is_voter and member.endpoint is not None:
+            # A single broker may have got a listener for other nodes since its last record, and new voters need that address.
+            voters = voters.plus(Voter(member.node_id, member.directory_id, [member.endpoint]))
+        if voters.complete and (member.log.voters.latest_offset < 0 or voters.record != member.voters.record):
+            records += [kraft_version(1), voters_record(voters.record)]
         member.log.append(records, member.epoch, control=True)
         self._appended()
-        for voter in member.others():
+        for voter in (*member.others(), *member.voters.vacant):
             self._begin_epoch(voter)
         self._check_later()
 
@@ -172,10 +180,34 @@ class Leader:
     def _end_of(self, voter: Voter) -> int:
         if voter.voter_id == self._member.node_id:
             return self.durable_end
-        known = self.progress.get(voter.voter_id)
-        if known is None or not self._member.voters.has(voter.voter_id, known.directory_id):
-            return -1  # the records of a node with another disk are not those of the voter
-        return known.end_offset
+        known = self.progress_of(voter)
+        return -1 if known is None else known.end_offset
+
+    def progress_of(self, voter: Voter) -> Progress | None:
+        """The position of a voter. The records of the same node with another disk are not those of the voter."""
+        node_id, directory_id = voter.voter_id, voter.voter_directory_id
+        if directory_id == ZERO_UUID:
+            return self.progress.get(node_id)
+        return self.disks.get((node_id, directory_id)) or self.disks.get((node_id, ZERO_UUID))
+
+    def has_heard(self, voter: Voter, within_ms: int) -> bool:
+        """Whether a voter has shown in this time that it runs with its disk."""
+        member = self._member
+        if voter.voter_id == member.node_id:
+            return True
+        known = self.progress_of(voter)
+        times = [] if known is None else [known.heard_ms]
+        times += [
+            at_ms
+            for (node_id, directory_id), at_ms in self._receiving_ms.items()
+            if node_id == voter.voter_id and member.voters.has(node_id, directory_id)
+        ]
+        return any(at_ms >= self._runtime.now.monotonic_ms - within_ms for at_ms in times)
+
+    @property
+    def age_ms(self) -> int:
+        """The time since the election."""
+        return self._runtime.now.monotonic_ms - self._began
 
     # answering fetches
 
@@ -198,10 +230,10 @@ class Leader:
         self._waiting[waiting] = None
         return None
 
-    def heard(self, node_id: int) -> None:
+    def heard(self, node_id: int, directory_id: bytes) -> None:
         """A voter cannot fetch records now, because it receives a snapshot or a large answer. It still counts for the majority."""
         if node_id in self._member.voters:
-            self._receiving_ms[node_id] = self._runtime.now.monotonic_ms
+            self._receiving_ms[node_id, directory_id] = self._runtime.now.monotonic_ms
 
     def _divergence(self, wanted: FetchPartition) -> FetchResponse | None:
         """Return an answer if the follower's log differs. The follower must then truncate its log or fetch a snapshot."""
@@ -256,9 +288,10 @@ class Leader:
         member = self._member
         if node_id < 0:
             return
-        known = self.progress.get(node_id)
-        if known is None or known.directory_id != wanted.replica_directory_id:
-            known = self.progress[node_id] = Progress(wanted.replica_directory_id)
+        disk = node_id, bytes(wanted.replica_directory_id)
+        if disk not in self.disks:
+            self.disks[disk] = Progress(disk[1])
+        known = self.progress[node_id] = self.disks[disk]
         now = self._runtime.now
         known.end_offset, known.high_watermark = wanted.fetch_offset, wanted.high_watermark
         known.fetched_ms, known.heard_ms = now.wall_ms, now.monotonic_ms
@@ -273,7 +306,7 @@ class Leader:
     def change_voters(self, voters: Voters) -> int:
         """Write a new set of voters. It is valid at once. Return the offset after it."""
         log = self._member.log
-        log.append([voters_record(list(voters))], self._member.epoch, control=True)
+        log.append([voters_record(voters.record)], self._member.epoch, control=True)
         self._appended()
         return log.end_offset
 
@@ -284,18 +317,18 @@ class Leader:
             return
         known = {node: progress.directory_id for node, progress in self.progress.items()}
         known[member.node_id] = member.directory_id
-        voters = Voters(
-            voter._replace(voter_directory_id=known.get(voter.voter_id, voter.voter_directory_id))
-            for voter in member.voters
-        )
+        voters = member.voters
+        for voter in member.voters:
+            if voter.voter_directory_id == ZERO_UUID:  # a known disk keeps its vote, even if another one has fetched
+                voters = voters.plus(voter._replace(voter_directory_id=known.get(voter.voter_id, ZERO_UUID)))
         if voters.complete:
-            member.log.append([kraft_version(1), voters_record(list(voters))], member.epoch, control=True)
+            member.log.append([kraft_version(1), voters_record(voters.record)], member.epoch, control=True)
             self._appended()
 
     def _begin_epoch(self, voter: int) -> None:
         """Tell a voter about the new leader, until it fetches."""
         member = self._member
-        address, known = member.address(voter), member.voters.get(voter)
+        address, known = member.address(voter), member.voters.get(voter) or member.voters.vacant.get(voter)
         if self._left or voter in self.progress or address is None or known is None:
             return
         data = BeginQuorumEpochRequestPartitionData(0, known.voter_directory_id, member.node_id, member.epoch)
@@ -320,37 +353,29 @@ class Leader:
     def _check_majority(self, interval_ms: int) -> None:
         """Resign if no majority of the voters has fetched for some time."""
         member = self._member
-        since = self._runtime.now.monotonic_ms - interval_ms
-        silent = [
-            voter for voter in member.others() if voter not in self.progress or self.progress[voter].heard_ms < since
-        ]
-        silent = [voter for voter in silent if self._receiving_ms.get(voter, since - 1) < since]
-        # A voter with another disk fetches, but counts for no commit.
-        replaced = [
-            voter
-            for voter in member.others()
-            if voter not in silent
-            and voter in self.progress
-            and not member.voters.has(voter, self.progress[voter].directory_id)
-        ]
-        if len(member.voters.ids) - len(silent) - len(replaced) < member.voters.majority:
+        silent = [voter.voter_id for voter in member.voters if not self.has_heard(voter, interval_ms)]
+        if len(member.voters) - len(silent) < member.voters.majority:
             self._runtime.report("warning", "no majority of the controllers is reachable: another one may lead now")
             self._runtime.reached.add(Situation.LOST_MAJORITY)
             member.resign()
         else:
             for voter in silent:
                 if voter not in self._silent:
-                    text = "it is down, or its address is wrong"
-                    self._runtime.report("warning", f"controller {voter} does not fetch the metadata: {text}")
+                    self._runtime.report("warning", f"controller {voter} {self._why_silent(voter)}")
             self._silent = silent
             self._check_later()
+
+    def _why_silent(self, node_id: int) -> str:
+        last = self.progress.get(node_id)
+        if last is not None and not self._member.voters.has(node_id, last.directory_id):
+            return "runs with a new disk, which has no vote yet"
+        return "does not fetch the metadata: it is down, or its address is wrong"
 
     def end_epoch(self) -> None:
         """Tell the voters that this leader stops. The voter with the longest log should start an election first."""
         member = self._member
-        order = sorted(
-            member.others(), key=lambda voter: -self.progress[voter].end_offset if voter in self.progress else 1
-        )
+        ends = {voter.voter_id: self._end_of(voter) for voter in member.voters}
+        order = sorted(member.others(), key=lambda voter: -ends[voter])
         candidates = [
             ReplicaInfo(voter, known.voter_directory_id) for voter in order if (known := member.voters.get(voter))
         ]

@@ -88,7 +88,7 @@ class MetadataLog:
             )
         self.snapshot, self.snapshot_bytes = snapshot, len(data)
         if content.voters is not None:
-            self.voters.add(snapshot.offset - 1, Voters(content.voters))
+            self.voters.add(snapshot.offset - 1, content.voters)
         return content
 
     # positions
@@ -160,7 +160,7 @@ class MetadataLog:
         if batch.is_control:
             for record in batch_records(data, batch):
                 if control_type(record) == ControlType.KRAFT_VOTERS:
-                    self.voters.add(record.offset, Voters(read_voters(record)))
+                    self.voters.add(record.offset, Voters.of(read_voters(record)))
 
     # reading
 
@@ -238,7 +238,7 @@ class MetadataLog:
             self._log.restart_at(snapshot.offset)
             self.voters.truncate(0)
             if content.voters is not None:
-                self.voters.add(snapshot.offset - 1, Voters(content.voters))
+                self.voters.add(snapshot.offset - 1, content.voters)
             self.snapshot, self.snapshot_bytes, self.unsnapshotted_bytes = snapshot, len(data), 0
             then(content)
 

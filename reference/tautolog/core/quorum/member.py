@@ -11,6 +11,7 @@ from tautolog.core.node import METADATA_FOLDER, Address
 from tautolog.core.protections import Protection
 from tautolog.core.quorum import state
 from tautolog.core.quorum.log import MetadataLog
+from tautolog.core.quorum.records import VoterEndpoint
 from tautolog.core.quorum.snapshots import Snapshot
 from tautolog.core.quorum.state import NOBODY, ElectionState
 from tautolog.core.quorum.voters import Voters
@@ -64,12 +65,17 @@ class Member(ABC):
         cluster_id: str,
         voters: Voters,
         timing: Timing,
+        endpoint: VoterEndpoint | None,
     ) -> None:
         self.runtime = runtime
         self.node_id = node_id
         self.directory_id = directory_id
         self.cluster_id = cluster_id
         self.timing = timing
+        self.endpoint = endpoint
+        """Where the other voters reach this node. None if it is no controller."""
+        self.behind = False
+        """Whether the last answer of a leader has shown committed records that this log lacks."""
         self.without = runtime.without
         self.log = MetadataLog(runtime, voters)
         self.election = ElectionState()
@@ -87,6 +93,10 @@ class Member(ABC):
     @abstractmethod
     def advance_high_watermark(self, high_watermark: int) -> None:
         """Everything below this offset is committed."""
+
+    @abstractmethod
+    def caught_up(self) -> None:
+        """The leader has answered, and this log has all committed records."""
 
     @abstractmethod
     def restored(self, content: Snapshot) -> None:
@@ -141,6 +151,16 @@ class Member(ABC):
         history = self.log.voters
         pending = history.latest_offset >= self.high_watermark
         return pending and history.at(history.latest_offset).has(self.node_id, self.directory_id)
+
+    @property
+    def may_be_new(self) -> bool:
+        """Whether this node is a voter only by its configs, and cannot tell a new cluster from one whose history it lacks."""
+        return not self.voters.complete and (self.log.end_offset == 0 or self.behind)
+
+    def contacts(self) -> list[int]:
+        """The nodes that may know the leader. The voters in a log that is far behind may all be gone."""
+        configured = (node_id for node_id in self._configured.ids if node_id not in self.voters.removed)
+        return sorted({*self.voters.ids, *configured} - {self.node_id})
 
     def others(self) -> list[int]:
         """The node ids of all other voters."""

@@ -25,14 +25,7 @@ from tautolog.core.messages.begin_quorum_epoch import (
     BeginQuorumEpochResponsePartitionData,
     BeginQuorumEpochResponseTopicData,
 )
-from tautolog.core.messages.describe_quorum import (
-    DescribeQuorumResponse,
-    DescribeQuorumResponsePartitionData,
-    DescribeQuorumResponseTopicData,
-    Listener,
-    Node,
-    ReplicaState,
-)
+from tautolog.core.messages.describe_quorum import DescribeQuorumResponse
 from tautolog.core.messages.end_quorum_epoch import (
     EndQuorumEpochRequest,
     EndQuorumEpochResponse,
@@ -54,10 +47,13 @@ from tautolog.core.ports import StorageError, StorageFull
 from tautolog.core.protections import Protection
 from tautolog.core.quorum import state
 from tautolog.core.quorum.answers import fetched
+from tautolog.core.quorum.description import describe
 from tautolog.core.quorum.election import Election, answer_vote
 from tautolog.core.quorum.follower import STAGGER_MS, Follower
+from tautolog.core.quorum.joining import Joining
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.member import TOPIC, Member, StateMachine, Timing
+from tautolog.core.quorum.records import VoterEndpoint
 from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
 from tautolog.core.quorum.state import NOBODY, ElectionState
 from tautolog.core.quorum.voters import Voters
@@ -77,7 +73,10 @@ READ_AGAIN_MS = 200
 
 
 class Quorum(Member):
-    """This node's part of the quorum. `machine` gets the committed values."""
+    """This node's part of the quorum. `machine` gets the committed values.
+
+    Only a node with an `endpoint` asks for a vote by itself. With `auto_join`, it also does so if it has never had one.
+    """
 
     def __init__(
         self,
@@ -89,6 +88,8 @@ class Quorum(Member):
         cluster_id: str,
         voters: Voters,
         timing: Timing = Timing(),  # noqa: B008  # immutable
+        endpoint: VoterEndpoint | None = None,
+        auto_join: bool = False,
     ) -> None:
         super().__init__(
             runtime,
@@ -97,7 +98,9 @@ class Quorum(Member):
             cluster_id=cluster_id,
             voters=voters,
             timing=timing,
+            endpoint=endpoint,
         )
+        self._joining = Joining(self, always=auto_join)
         self._machine = machine
         self._applied = 0
         self._applier: Job | None = None
@@ -217,6 +220,8 @@ class Quorum(Member):
         if self._attempts > WARN_ATTEMPTS and self.runtime.now.monotonic_ms >= self._warn_ms:
             self._warn_ms = self.runtime.now.monotonic_ms + WARN_AGAIN_MS
             text = "more than half of the controllers must run, reach each other, and sync their disks in time"
+            if self.may_be_new:
+                text = "this node has no metadata, so it waits for an active controller; a new cluster needs all its voters"
             self.runtime.report("warning", f"{self._attempts - 1} elections have failed, in epoch {self.epoch}: {text}")
         if self.leader_id != NOBODY:
             self._lost = self.epoch, self.leader_id
@@ -274,6 +279,10 @@ class Quorum(Member):
             self.high_watermark = high_watermark
             self._apply()
 
+    def caught_up(self) -> None:
+        """This follower has all committed records, so it may ask for a vote."""
+        self._joining.caught_up()
+
     def _apply(self) -> None:
         """Apply committed values to the state machine, unless a job does it already. It also takes the later ones."""
         if self._applier is None or not self._applier.running:
@@ -325,28 +334,7 @@ class Quorum(Member):
 
     def describe(self) -> DescribeQuorumResponse:
         """Return the members and their positions. Only the leader knows all positions."""
-        progress = self.role.progress if isinstance(self.role, Leader) else {}
-        now = self.runtime.now.wall_ms
-        own = ReplicaState(self.node_id, self.directory_id, self.log.end_offset, now, now)
-
-        def state(node_id: int) -> ReplicaState:
-            known, voter = progress.get(node_id), self.voters.get(node_id)
-            # A voter is a node with one disk. The fetches of this node with another disk count for no commit.
-            if voter is not None and (known is None or not self.voters.has(node_id, known.directory_id)):
-                return ReplicaState(node_id, voter.voter_directory_id, -1, -1, -1)
-            assert known is not None
-            return ReplicaState(node_id, known.directory_id, known.end_offset, known.fetched_ms, known.caught_up_ms)
-
-        voters = [own if voter == self.node_id else state(voter) for voter in self.voters.ids]
-        observers = [state(node_id) for node_id in sorted(progress) if node_id not in self.voters]
-        data = DescribeQuorumResponsePartitionData(
-            0, 0, "", self.leader_id, self.epoch, self.high_watermark, voters, observers
-        )
-        nodes = [
-            Node(voter.voter_id, [Listener(end.name, end.host, end.port) for end in voter.endpoints])
-            for voter in self.voters
-        ]
-        return DescribeQuorumResponse(0, "", [DescribeQuorumResponseTopicData(TOPIC, [data])], nodes)
+        return describe(self, self.role if isinstance(self.role, Leader) else None)
 
     # requests of other members
 
@@ -430,7 +418,7 @@ class Quorum(Member):
             position=wanted.position,
         )
         if isinstance(self.role, Leader) and wanted.current_leader_epoch == self.epoch:
-            self.role.heard(body.replica_id)
+            self.role.heard(body.replica_id, bytes(wanted.replica_directory_id))
         if not isinstance(self.role, Leader):
             answer.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
         elif (found := self.log.read_snapshot(snapshot, max(wanted.position, 0), max(body.max_bytes, 1))) is None:

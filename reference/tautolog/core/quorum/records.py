@@ -7,7 +7,7 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.fields import INT16, INT32, INT64, STRING, UINT16, UUID, Layout, array
+from tautolog.core.records.fields import INT16, INT32, INT32S, INT64, STRING, UINT16, UUID, UUIDS, Layout, array
 from tautolog.core.records.record import Pair, Record
 
 _KEY: Final = Struct(">hh")
@@ -59,10 +59,13 @@ class Voter(NamedTuple):
 
 
 class VotersRecord(NamedTuple):
-    """The whole set of voters, from this record on."""
+    """The whole set of voters, from this record on. `Voters` explains the last three fields, which Kafka does not have."""
 
     voters: list[Voter]
     version: int = 0
+    vacant: list[Voter] = []  # noqa: RUF012  # never changed
+    removed: list[int] = []  # noqa: RUF012  # same
+    lost: list[bytes] = []  # noqa: RUF012  # same
 
 
 class KRaftVersion(NamedTuple):
@@ -97,7 +100,12 @@ _VOTER: Final = Layout(
         "kraft_version_feature": _VERSIONS.kind,
     },
 )
-_VOTERS: Final = Layout(VotersRecord, {"version": INT16, "voters": array(_VOTER.kind)})
+_VOTERS: Final = Layout(
+    VotersRecord,
+    {"version": INT16, "voters": array(_VOTER.kind)},
+    # Older releases and Kafka's tools skip unknown tags. Kafka gives out its own from 0 on.
+    {10_000: ("vacant", array(_VOTER.kind)), 10_001: ("removed", INT32S), 10_002: ("lost", UUIDS)},
+)
 
 
 def leader_change(leader_id: int, voters: list[int], granting: list[int]) -> Pair:
@@ -110,9 +118,9 @@ def leader_change(leader_id: int, voters: list[int], granting: list[int]) -> Pai
     return _key(ControlType.LEADER_CHANGE), layout.encode(value)
 
 
-def voters_record(voters: list[Voter]) -> Pair:
+def voters_record(voters: VotersRecord) -> Pair:
     """The record that changes the voters."""
-    return _key(ControlType.KRAFT_VOTERS), _VOTERS.encode(VotersRecord(voters))
+    return _key(ControlType.KRAFT_VOTERS), _VOTERS.encode(voters)
 
 
 def kraft_version(version: int) -> Pair:
@@ -140,11 +148,11 @@ def control_type(record: Record) -> int:
     return kind
 
 
-def read_voters(record: Record) -> list[Voter]:
+def read_voters(record: Record) -> VotersRecord:
     """Decode the voters in a `KRAFT_VOTERS` record."""
     if record.value is None:
         raise RecordsError("a record of voters has no value")
-    return _VOTERS.decode(record.value).voters
+    return _VOTERS.decode(record.value)
 
 
 def _key(kind: ControlType) -> bytes:

@@ -16,7 +16,6 @@ from tautolog.core.node import METADATA_FOLDER
 from tautolog.core.ports import Storage
 from tautolog.core.quorum.records import (
     ControlType,
-    Voter,
     control_type,
     kraft_version,
     read_voters,
@@ -24,6 +23,7 @@ from tautolog.core.quorum.records import (
     snapshot_header,
     voters_record,
 )
+from tautolog.core.quorum.voters import Voters
 from tautolog.core.records.batch import Batch, batches, check
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Pair, batch_records, build
@@ -51,7 +51,7 @@ class Snapshot(NamedTuple):
     """
 
     values: Iterable[bytes]
-    voters: list[Voter] | None
+    voters: Voters | None
 
 
 def stored(storage: Storage) -> list[SnapshotId]:
@@ -60,14 +60,12 @@ def stored(storage: Storage) -> list[SnapshotId]:
     return sorted(SnapshotId(int(match[1]), int(match[2])) for match in found if match)
 
 
-def encode(values: Sequence[bytes], voters: Iterable[Voter], *, epoch: int, wall_ms: int) -> bytes:
+def encode(values: Sequence[bytes], voters: Voters, *, epoch: int, wall_ms: int) -> bytes:
     """Encode a snapshot file."""
     return b"".join(batch for _, batch in encoded(values, voters, epoch=epoch, wall_ms=wall_ms))
 
 
-def encoded(
-    values: Iterable[bytes], voters: Iterable[Voter], *, epoch: int, wall_ms: int
-) -> Iterator[tuple[int, Buffer]]:
+def encoded(values: Iterable[bytes], voters: Voters, *, epoch: int, wall_ms: int) -> Iterator[tuple[int, Buffer]]:
     """Yield the batches of a snapshot file, each after the number of its records."""
     offset = 0
 
@@ -76,7 +74,7 @@ def encoded(
         base, offset = offset, offset + len(pairs)
         return len(pairs), build(pairs, timestamp=wall_ms, base_offset=base, leader_epoch=epoch, control=control)
 
-    yield batch([snapshot_header(wall_ms), kraft_version(1), voters_record(list(voters))], control=True)
+    yield batch([snapshot_header(wall_ms), kraft_version(1), voters_record(voters.record)], control=True)
     left = iter(values)
     while some := list(islice(left, _RECORDS_A_BATCH)):
         yield batch([(None, value) for value in some], control=False)
@@ -98,7 +96,7 @@ def decode(data: Buffer, name: str) -> Snapshot:
             kind = control_type(record)
             complete = kind == ControlType.SNAPSHOT_FOOTER
             if kind == ControlType.KRAFT_VOTERS:
-                voters = read_voters(record)
+                voters = Voters.of(read_voters(record))
     if not complete:
         raise RecordsError(f"{name} has no end")
     return Snapshot((record.value or b"" for batch in found for record in batch_records(data, batch)), voters)

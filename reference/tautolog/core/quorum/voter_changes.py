@@ -3,6 +3,10 @@
 It changes one voter at a time. Each change must be committed before the next one, and the leader must first commit
 a record of its own epoch. Otherwise two sets of voters could elect two leaders (see the model `quorum-voters`). A
 new voter must already follow the log, so that commits continue.
+
+A new disk gets the vote of an old one in two such changes: the old disk leaves, then the new one joins. One change would not be safe: of
+A, B and C, the majorities A with the old C and B with the new C have no common voter. The first record says that the place is vacant, so any
+later leader finishes the work, and does not mistake it for a removal by an operator.
 """
 
 from __future__ import annotations
@@ -12,6 +16,7 @@ from typing import TypeAlias
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.node import CONTROLLERS
+from tautolog.core.ports import StorageError
 from tautolog.core.protections import Protection
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.quorum import Quorum
@@ -26,29 +31,77 @@ def add_voter(
     quorum: Quorum, cluster_id: str | None, node_id: int, directory_id: bytes, endpoints: Sequence[VoterEndpoint]
 ) -> Refused:
     """Make a voter of a member that follows the log. Other members connect to its endpoint `CONTROLLER`."""
-    if cluster_id not in {None, quorum.cluster_id}:
-        return _other_cluster(quorum, cluster_id)
     reached = [endpoint for endpoint in endpoints if endpoint.name == CONTROLLERS]
-    if not reached:
-        return ErrorCode.INVALID_REQUEST, f"The request has no endpoint with the listener name {CONTROLLERS}."
-    if node_id < 0 or len(reached) > 1 or not reached[0].host or not reached[0].port:
-        return ErrorCode.INVALID_REQUEST, f"A voter needs an id, and one endpoint {CONTROLLERS} with a host and a port."
+    if refused := _invalid(quorum, cluster_id, node_id, reached):
+        return refused
     if node_id in quorum.voters:
         return (
             ErrorCode.DUPLICATE_VOTER,
             f"The voter id for {node_id} is already part of the set of voters {quorum.voters.ids}.",
         )
-    leader = quorum.leader
-    known = None if leader is None else leader.progress.get(node_id)
-    if known is None or known.directory_id != directory_id or known.end_offset < quorum.high_watermark:
+    voters = quorum.voters.plus(Voter(node_id, directory_id, reached))
+    return _behind(quorum, node_id, directory_id) or _change(quorum, voters)
+
+
+def join(
+    quorum: Quorum, cluster_id: str | None, node_id: int, directory_id: bytes, endpoints: Sequence[VoterEndpoint]
+) -> Refused:
+    """Take the next step for a node that asks for a vote itself (`joining.py`). It asks again until it has one."""
+    reached = [endpoint for endpoint in endpoints if endpoint.name == CONTROLLERS]
+    if refused := _invalid(quorum, cluster_id, node_id, reached):
+        return refused
+    if node_id in quorum.voters.removed:
+        return ErrorCode.INVALID_REQUEST, f"An operator has removed node {node_id} from the voters."
+    old = quorum.voters.get(node_id)
+    if old is None or quorum.voters.has(node_id, directory_id):
+        outcome, text = add_voter(quorum, cluster_id, node_id, directory_id, endpoints), "is added to the voters"
+    else:
+        outcome, text = (
+            _behind(quorum, node_id, directory_id) or _vacate(quorum, old),
+            "has a new disk: the old one loses its vote",
+        )
+    if outcome == DONE:
+        quorum.runtime.report("info", f"controller {node_id} {text}")
+    return outcome
+
+
+def _vacate(quorum: Quorum, old: Voter) -> Refused:
+    """Take the vote from a disk that was replaced."""
+    leader, timeout_ms = quorum.leader, quorum.timing.fetch_timeout_ms
+    assert leader is not None
+    # A second process with the same id, by a mistake in its configs, must not take the vote from a node that works.
+    if leader.age_ms < timeout_ms or leader.has_heard(old, timeout_ms):
+        return ErrorCode.DUPLICATE_VOTER, f"Node {old.voter_id} may still run with the disk that has the vote."
+    # The new set is valid at once. If it could not commit, not even the return of the old disk would help.
+    voters = quorum.voters.vacated(old.voter_id)
+    if sum(leader.has_heard(voter, timeout_ms) for voter in voters) < voters.majority:
+        return ErrorCode.REQUEST_TIMED_OUT, f"A majority of the other voters {voters.ids} must run."
+    return _change(quorum, voters)
+
+
+def _invalid(quorum: Quorum, cluster_id: str | None, node_id: int, reached: Sequence[VoterEndpoint]) -> Refused | None:
+    if cluster_id not in {None, quorum.cluster_id}:
+        return _other_cluster(quorum, cluster_id)
+    if not reached:
+        return ErrorCode.INVALID_REQUEST, f"The request has no endpoint with the listener name {CONTROLLERS}."
+    if node_id < 0 or len(reached) > 1 or not reached[0].host or not reached[0].port:
+        return ErrorCode.INVALID_REQUEST, f"A voter needs an id, and one endpoint {CONTROLLERS} with a host and a port."
+    return None
+
+
+def _behind(quorum: Quorum, node_id: int, directory_id: bytes) -> Refused | None:
+    known = None if quorum.leader is None else quorum.leader.disks.get((node_id, bytes(directory_id)))
+    if known is None or known.end_offset < quorum.high_watermark:
         return ErrorCode.REQUEST_TIMED_OUT, f"Node {node_id} does not follow the metadata log closely enough to vote."
-    return _change(quorum, quorum.voters.plus(Voter(node_id, directory_id, reached)))
+    return None
 
 
 def remove_voter(quorum: Quorum, cluster_id: str | None, node_id: int, directory_id: bytes) -> Refused:
     """Remove a voter. A leader that removes itself resigns when the change is committed."""
     if cluster_id not in {None, quorum.cluster_id}:
         return _other_cluster(quorum, cluster_id)
+    if Voters(quorum.voters.vacant.values()).has(node_id, directory_id):
+        return _change(quorum, quorum.voters.minus(node_id))  # the node will not get the vote again
     if not quorum.voters.has(node_id, directory_id):
         return (
             ErrorCode.VOTER_NOT_FOUND,
@@ -79,5 +132,9 @@ def _change(quorum: Quorum, voters: Voters) -> Refused:
         pending = False
     if pending:
         return ErrorCode.REQUEST_TIMED_OUT, "Another change of the voters is not committed yet."
-    leader.change_voters(voters)
+    try:
+        leader.change_voters(voters)
+    except StorageError as error:
+        quorum.runtime.report("error", f"the voters are not changed: {error}")
+        return ErrorCode.KAFKA_STORAGE_ERROR, "The metadata log could not be written."
     return DONE

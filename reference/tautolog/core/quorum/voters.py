@@ -10,18 +10,41 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.node import Address
-from tautolog.core.quorum.records import Voter
+from tautolog.core.quorum.records import Voter, VotersRecord
 
 
 class Voters:
-    """One set of voters. It is immutable."""
+    """One set of voters. It is immutable.
 
-    __slots__ = ("_by_id",)
+    It also remembers why other nodes have no vote, because each later leader must know that. They never count for a majority.
+    """
 
-    def __init__(self, voters: Iterable[Voter]) -> None:
-        self._by_id: Mapping[int, Voter] = {
-            voter.voter_id: voter for voter in sorted(voters, key=lambda voter: voter.voter_id)
-        }
+    __slots__ = ("_by_id", "lost", "removed", "vacant")
+
+    def __init__(
+        self,
+        voters: Iterable[Voter],
+        vacant: Iterable[Voter] = (),
+        removed: Iterable[int] = (),
+        lost: Iterable[bytes] = (),
+    ) -> None:
+        self._by_id = _by_id(voters)
+        self.vacant = _by_id(vacant)
+        """The former voters whose node gets the vote again when it asks, with the disk that it has then."""
+        self.removed = tuple(sorted(removed))
+        """The nodes that an operator has removed. Only an operator adds them again."""
+        self.lost = tuple(lost)
+        """The directories that a recovery from a lost majority has given up. They may have another history, and never return."""
+
+    @classmethod
+    def of(cls, record: VotersRecord) -> Voters:
+        """Return the set in a record."""
+        return cls(record.voters, record.vacant, record.removed, record.lost)
+
+    @property
+    def record(self) -> VotersRecord:
+        """The record with this set."""
+        return VotersRecord(list(self), 0, list(self.vacant.values()), list(self.removed), list(self.lost))
 
     def __iter__(self) -> Iterator[Voter]:
         return iter(self._by_id.values())
@@ -60,16 +83,31 @@ class Voters:
 
     def endpoint(self, node_id: int) -> Address | None:
         """Return the address of this voter."""
-        voter = self._by_id.get(node_id)
+        voter = self._by_id.get(node_id) or self.vacant.get(node_id)
         return None if voter is None else address(voter)
 
     def plus(self, voter: Voter) -> Voters:
         """Return a set with one more voter, or with new endpoints of this voter."""
-        return Voters([*(known for known in self if known.voter_id != voter.voter_id), voter])
+        node_id = voter.voter_id
+        removed = (other for other in self.removed if other != node_id)
+        return Voters([*_without(self, node_id), voter], _without(self.vacant.values(), node_id), removed, self.lost)
 
     def minus(self, node_id: int) -> Voters:
-        """Return a set without this voter."""
-        return Voters(known for known in self if known.voter_id != node_id)
+        """Return a set from which an operator has removed this node."""
+        removed = {*self.removed, node_id}
+        return Voters(_without(self, node_id), _without(self.vacant.values(), node_id), removed, self.lost)
+
+    def vacated(self, node_id: int) -> Voters:
+        """Return a set without this voter, in which its node may ask for the vote again."""
+        return Voters(_without(self, node_id), [*self.vacant.values(), self._by_id[node_id]], self.removed, self.lost)
+
+
+def _by_id(voters: Iterable[Voter]) -> Mapping[int, Voter]:
+    return {voter.voter_id: voter for voter in sorted(voters, key=lambda voter: voter.voter_id)}
+
+
+def _without(voters: Iterable[Voter], node_id: int) -> list[Voter]:
+    return [voter for voter in voters if voter.voter_id != node_id]
 
 
 def address(voter: Voter) -> Address:

@@ -39,6 +39,7 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
     "auto.create.topics.enable": "unit/core/api/test_metadata.py::test_auto_creation_can_be_disabled",
     "broker.rack": "unit/core/api/test_metadata.py::test_metadata_contains_the_rack",
     "connections.max.idle.ms": "interop/net/security/test_listener_configs.py::test_idle_connection_is_closed",
+    "controller.quorum.auto.join.enable": "properties/core/quorum/test_new_disks.py::test_new_controller_joins_by_itself_only_if_it_may",
     "controller.quorum.bootstrap.servers": "interop/net/test_stock_files.py::test_three_nodes_found_one_cluster",
     "cordoned.log.dirs": "unit/core/controller/test_cordons.py::test_cordon_of_the_start_counts_until_a_change_lifts_it",
     "controller.quorum.voters": "interop/net/test_separate_roles.py::test_brokers_outside_the_quorum_serve_clients",

@@ -18,7 +18,7 @@ def test_refused_removal_leaves_no_old_records_behind_the_snapshot(monkeypatch):
     log.open()
     for _ in range(4):
         log.append([(None, b"never committed")], 1)
-    snapshot, data = snapshots.SnapshotId(2, 2), snapshots.encode([], [], epoch=2, wall_ms=WALL_MS)
+    snapshot, data = snapshots.SnapshotId(2, 2), snapshots.encode([], Voters([]), epoch=2, wall_ms=WALL_MS)
     disk.fail("remove", "*3.log")
     with pytest.raises(StorageError):
         log.install(snapshot, data, lambda _: None)

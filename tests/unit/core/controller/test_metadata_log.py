@@ -21,7 +21,7 @@ def test_crash_during_snapshot_installation_keeps_the_snapshot():
     log.open()
     for _ in range(5):
         log.append([(None, b"never committed")], 1)
-    data = snapshots.encode([b"committed"], [], epoch=2, wall_ms=0)
+    data = snapshots.encode([b"committed"], Voters([]), epoch=2, wall_ms=0)
     log.install(SnapshotId(3, 2), data, lambda _: None)  # the node ends before the snapshot is known to be durable
     again = MetadataLog(Runtime(disk, chance), Voters([]))
     assert list(again.open().values) == [b"committed"]
