@@ -30,7 +30,7 @@ from tautolog.core.quorum.discovery import Discovery, Found
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.security.audit import AUDIT
 from tautolog.core.services import CLIENTS
-from tautolog.net import collector
+from tautolog.net import allocator, collector
 from tautolog.net.addresses import WILDCARDS, join, read_voters, write_listeners, write_voters
 from tautolog.net.calls import Secured
 from tautolog.net.client_limits import ClientLimits
@@ -241,6 +241,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
                 late.cancel()
             joined(options.data)
             collector.start()
+            allocator.start()
             _say(
                 "info", f"listening on {write_listeners(listeners.bound)}, node {broker.node_id} of {broker.cluster_id}"
             )

@@ -1,0 +1,51 @@
+"""Lets the C library keep the memory of large buffers while the broker is busy.
+
+By default glibc returns freed memory to the kernel as soon as a megabyte or two are unused. A broker frees that much after each answer
+with records. The next answer then gets its memory back page by page, and these page faults cost more than all copies of its bytes.
+
+With other C libraries this module does nothing. Neither does it if the environment has settings for `malloc`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Callable
+from typing import Final
+
+KEPT_BYTES: Final = 128 << 20
+"""A busy broker keeps this much unused memory: enough for the largest answer, and for its encrypted copy."""
+MAPPED_FROM: Final = 32 << 20
+"""Only a larger buffer gets a mapping of its own. glibc allows no higher limit."""
+IDLE_S: Final = 2.0
+IDLE_SHARE: Final = 0.05
+"""A broker that used less than this share of a processor for `IDLE_S` returns its unused memory."""
+
+_M_TRIM_THRESHOLD: Final = -1
+_M_MMAP_THRESHOLD: Final = -3
+_SETTINGS: Final = ("MALLOC_TRIM_THRESHOLD_", "MALLOC_MMAP_THRESHOLD_")
+
+
+def start() -> None:
+    """Keep freed memory from now on. Call it on the event loop."""
+    if any(name in os.environ for name in _SETTINGS) or "glibc.malloc" in os.environ.get("GLIBC_TUNABLES", ""):
+        return
+    try:
+        import ctypes  # noqa: PLC0415  # Python can be built without it
+
+        library = ctypes.CDLL(None)
+        mallopt, trim = library.mallopt, library.malloc_trim
+    except (ImportError, OSError, AttributeError):
+        return
+    if mallopt(_M_MMAP_THRESHOLD, MAPPED_FROM) and mallopt(_M_TRIM_THRESHOLD, KEPT_BYTES):
+        _release_when_idle(lambda: trim(ctypes.c_size_t(0)), 0.0, was_busy=True)
+
+
+def _release_when_idle(release: Callable[[], object], used_s: float, *, was_busy: bool) -> None:
+    """Release once after each busy time, because the search for unused pages takes milliseconds in a large process."""
+    now_s = time.process_time()
+    busy = now_s - used_s > IDLE_SHARE * IDLE_S
+    if was_busy and not busy:
+        release()
+    asyncio.get_running_loop().call_later(IDLE_S, lambda: _release_when_idle(release, now_s, was_busy=busy))
