@@ -34,6 +34,10 @@ from tautolog.wire.frames import MAX_FRAME, SIZE_BYTES, split
 from tautolog.wire.sasl import Requests
 
 LARGEST_ANSWER: Final = 0x4000_0000
+READ_BYTES: Final = 64 * 1024
+"""The size of the first read of an answer. The rest of a larger one is read to its final place."""
+TRUSTED_BYTES: Final = 4 << 20
+"""An answer gets this much memory because of its announced size. It gets more only as its bytes arrive."""
 LARGEST_FORWARDED: Final = 16 << 20
 """The limit for the request of a client: twice the largest batch of metadata. Other calls have the limit of the listener."""
 PROGRESS_S: Final = 0.2
@@ -72,6 +76,7 @@ class Calls:
         self.refusals: dict[Address, tuple[int, float]] = {}
         """The number of refusals since the last answered call, and the time of the last one, for each address."""
         self.loop = asyncio.get_running_loop()
+        self.shared_buffer = memoryview(bytearray(READ_BYTES))
         self._channels: dict[Destination, _Channel] = {}
 
     def send(self, call: Call) -> None:
@@ -122,14 +127,14 @@ class _Pending:
             self.finish(outcome)
 
 
-class _Channel(asyncio.Protocol):
+class _Channel(asyncio.BufferedProtocol):
     """One connection, from its first call to its end."""
 
     def __init__(self, calls: Calls, destination: Destination) -> None:
         self._calls = calls
         self._destination = destination
         self._transport: asyncio.Transport | None = None
-        self._frames = _Frames()
+        self._frames = _Frames(calls.shared_buffer)
         self._known: dict[int, Versions] | None = None  # API key -> the versions that the other side supports
         self._unsent: list[_Pending] = []
         self._sent: deque[_Pending] = deque()
@@ -229,12 +234,16 @@ class _Channel(asyncio.Protocol):
         else:
             self._continue(self._opening(), None)
 
-    def data_received(self, data: bytes) -> None:
+    def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002  # the size of the frame says more
+        """Return the buffer for the next bytes."""
+        return self._frames.room()
+
+    def buffer_updated(self, nbytes: int) -> None:
         """Pass each complete answer to the node."""
         if self._known is not None:
             self._received_s = self._calls.loop.time()
         try:
-            for frame in self._frames.take(data):
+            for frame in self._frames.take(nbytes):
                 if self._closed:
                     return
                 self._answer(frame)
@@ -361,29 +370,38 @@ def _common(spoken: Versions, known: Versions | None) -> int | None:
 class _Frames:
     """Splits a stream into frames. The stream can arrive in pieces of any size.
 
-    The pieces of a frame are joined once, when the last one has arrived. Frames are views of memory that does not change later.
+    A frame begins in the buffer that all connections share. If it is incomplete, it gets a buffer of its own, and the socket writes the
+    rest there. So the records for a follower are not copied. Frames are views of memory that does not change later.
     """
 
-    def __init__(self) -> None:
-        self._pieces: list[bytes] = []
-        self._missing = 0
+    def __init__(self, shared: memoryview) -> None:
+        self._shared = shared
+        self._own: memoryview | None = None
+        self._filled = 0
 
     @property
     def incomplete(self) -> bool:
         """Whether a part of a frame has arrived."""
-        return bool(self._pieces)
+        return self._own is not None
 
-    def take(self, data: bytes) -> list[memoryview]:
-        """Add received data, and return the frames that are complete now, without their sizes."""
-        self._missing -= len(data)
-        if self._pieces:
-            self._pieces.append(data)
-            if self._missing > 0:
+    def room(self) -> memoryview:
+        """Return the buffer for the next bytes. Call `take` before another connection reads."""
+        return self._shared if self._own is None else self._own[self._filled :]
+
+    def take(self, count: int) -> list[memoryview]:
+        """`count` bytes have arrived in `room`. Return the frames that are complete now, without their sizes."""
+        if self._own is None:
+            data = memoryview(bytes(self._shared[:count]))
+        else:
+            self._filled += count
+            if self._filled < len(self._own):
                 return []
-            data = b"".join(self._pieces)
-            self._pieces.clear()
-        frames, end, needed = split(memoryview(data), LARGEST_ANSWER)
+            data, self._own = self._own.toreadonly(), None
+        frames, end, needed = split(data, LARGEST_ANSWER)
         if end < len(data):
-            self._pieces.append(data[end:])
-        self._missing = needed - (len(data) - end)
+            self._filled = len(data) - end
+            # After an invalid size, `needed` is too small. Then the next byte lets `split` raise its error.
+            size = min(max(needed, self._filled + 1), max(TRUSTED_BYTES, 2 * self._filled))
+            self._own = memoryview(bytearray(size))
+            self._own[: self._filled] = data[end:]
         return frames

@@ -1,17 +1,21 @@
 """Calls to other nodes over TCP. The other side is a small node or a faulty peer."""
 
 import asyncio
+import contextlib
+import random
 import select
+import ssl
 from unittest.mock import Mock
 
 import pytest
+import trustme
 import uvloop
 
 from support.small_server import API_VERSIONS, ENVELOPE, FETCH, HEARTBEAT, KNOWN, SmallServer, until
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.api_versions import ApiVersionsResponse
 from tautolog.core.messages.envelope import EnvelopeRequest
-from tautolog.core.messages.fetch import FetchRequest
+from tautolog.core.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
 from tautolog.core.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from tautolog.core.node import CONTROLLERS, ITSELF, Answer, Call, FailureKind, Peer
 from tautolog.core.security.scram import LoginError
@@ -385,3 +389,36 @@ def test_peer_that_closes_each_connection_gets_a_pause(run, monkeypatch):
             return [(await caller.outcome(caller.heartbeat(1))).kind for _ in range(13)]
 
     assert run(scenario()) == [FailureKind.RESET] * 11 + [FailureKind.UNREACHABLE] * 2
+
+
+@pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
+def test_answers_of_any_size_arrive_whole_and_keep_their_bytes(run, monkeypatch, tls):
+    context = secured = None
+    if tls:
+        authority, trusting = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        authority.issue_cert("127.0.0.1").configure_cert(context)
+        authority.configure_trust(trusting)
+        secured = Secured(lambda: Mock(tls=trusting, login=list), print)
+    monkeypatch.setattr("tautolog.net.calls.TRUSTED_BYTES", 100_000)
+    sent = [random.Random(size).randbytes(size) for size in (10, 65_500, 20, 99_000, 700_000, 30, 250_000)]
+
+    async def serve(reader, writer):
+        answers = [(API_VERSIONS, 0, ApiVersionsResponse(api_keys=KNOWN))]
+        for records in sent:
+            topic = FetchableTopicResponse("t", partitions=[PartitionData(records=records)])
+            answers.append((FETCH, 12, FetchResponse(responses=[topic])))
+        for number, (key, version, message) in enumerate(answers, 1):
+            await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
+            writer.write(b"".join(encode_response(key, version, number, message)))
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            await reader.read()
+
+    async def scenario():
+        async with await asyncio.start_server(serve, "127.0.0.1", 0, ssl=context) as server:
+            caller = Caller(server.sockets[0].getsockname(), secured)
+            await caller.outcome([caller.call(FetchRequest(), key=FETCH, versions=(12, 12)) for _ in sent][-1])
+            caller.calls.close()
+            return [outcome.message.responses[0].partitions[0].records for outcome in caller.outcomes.values()]
+
+    assert run(scenario()) == sent
