@@ -361,13 +361,23 @@ class Connection(asyncio.BufferedProtocol):
         if answers.size <= JOINED:
             self._write(ready[0] if len(ready) == 1 else b"".join(ready))
         else:
-            for chunk in joined(ready):
-                self._write(chunk)
+            self._write_all(ready)
         ready.clear()
         answers.size = 0
 
     def _write(self, data: Buffer) -> None:
         self._transport.write(data)
+
+    def _write_all(self, chunks: list[Buffer]) -> None:
+        """Write large answers. uvloop does it with one system call and no copy.
+
+        The `writelines` of asyncio joins all chunks in Python 3.11, and does not call `pause_writing` in some later versions.
+        """
+        if type(self._transport).__module__.startswith("uvloop"):
+            self._transport.writelines(chunks)
+        else:
+            for chunk in joined(chunks):
+                self._transport.write(chunk)
 
     def _count_unsent(self, size: int) -> None:
         """Report the number of bytes that wait for this socket to the listener."""
@@ -376,15 +386,18 @@ class Connection(asyncio.BufferedProtocol):
 
 
 def joined(chunks: Iterable[Buffer]) -> Iterator[Buffer]:
-    """Join consecutive small chunks, so that one call writes them."""
+    """Join consecutive small chunks, so that one call writes them. A result stays small enough for the cache of the processor."""
     small: list[Buffer] = []
+    size = 0
     for chunk in chunks:
-        if len(chunk) <= JOINED:
-            small.append(chunk)
-            continue
-        if small:
+        if small and (len(chunk) > JOINED or size > JOINED):
             yield b"".join(small)
             small.clear()
-        yield chunk
+            size = 0
+        if len(chunk) > JOINED:
+            yield chunk
+        else:
+            small.append(chunk)
+            size += len(chunk)
     if small:
         yield b"".join(small)

@@ -19,7 +19,7 @@ from tautolog.core.messages._base import Buffer
 from tautolog.core.node import ANONYMOUS
 from tautolog.core.security import audit
 from tautolog.core.security.scram import LoginError
-from tautolog.net.connection import Connection, State
+from tautolog.net.connection import Connection, State, joined
 from tautolog.net.listener import Listener
 from tautolog.net.security.mechanisms import unexpected
 from tautolog.net.security.names import distinguished_name
@@ -33,6 +33,8 @@ MOST_LOGINS: Final = 1024
 LOGIN_READ_BYTES: Final = 4096
 TLS_BYTES: Final = 64 * 1024
 """OpenSSL gets data in pieces of this size, because its buffers never shrink."""
+TLS_SENT_BYTES: Final = 256 * 1024
+"""A large answer goes to the socket in parts of this size."""
 LONGEST_NAME: Final = 1024
 
 
@@ -196,17 +198,35 @@ class SecureConnection(CheckedConnection):
         return False
 
     def _write(self, data: Buffer) -> None:
-        if self._tls is not None:
-            view, pieces = memoryview(data), []
-            try:
-                for begin in range(0, len(view), TLS_BYTES):
-                    self._tls.write(view[begin : begin + TLS_BYTES])
-                    pieces.append(self._outgoing.read())
-            except ssl.SSLError:  # TLS has failed or ended before
-                self.abort()
-                return
-            data = b"".join(pieces)
-        self._transport.write(data)
+        if self._tls is None:
+            self._transport.write(data)
+        else:
+            self._write_all([data])
+
+    def _write_all(self, chunks: list[Buffer]) -> None:
+        """Encrypt and send in parts, so that the peer decrypts one part while this side encrypts the next."""
+        if self._tls is None:
+            super()._write_all(chunks)
+            return
+        pieces: list[Buffer] = []
+        size = 0
+        for view in map(memoryview, joined(chunks)):
+            for begin in range(0, len(view), TLS_BYTES):
+                try:
+                    size += self._tls.write(view[begin : begin + TLS_BYTES])
+                except ssl.SSLError:  # TLS has failed or ended before
+                    self.abort()
+                    return
+                pieces.append(self._outgoing.read())
+                if size >= TLS_SENT_BYTES:
+                    super()._write_all(pieces)
+                    if self._transport.is_closing():  # the peer has gone
+                        return
+                    pieces, size = [], 0
+        if len(pieces) == 1:
+            self._transport.write(pieces[0])
+        elif pieces:
+            super()._write_all(pieces)
 
     def _flush(self) -> None:
         """Send the messages of TLS itself: its handshake and its alerts."""
