@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tautolog.core import api, control
+from tautolog.core.api._runs import run_length
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.api_keys import API_VERSIONS
 from tautolog.core.node import (
@@ -74,6 +75,11 @@ class Broker(Services):
                 self.outbox.append(Reply(message.token, answer, after))
         except Exception as error:  # noqa: BLE001  # a failure stays where it happened
             self.end_request(sender, message, error)
+
+    def run_length(self, now: Instant, sender: Peer, message: Request) -> int:
+        """Return how many Produce requests from the beginning of a run `receive` may get as one. This is not a step."""
+        self.now = now
+        return run_length(self, sender, message)
 
     def _other(self, sender: Peer, message: Request) -> api.Handle | None:
         """Return the handler for a request of a node, or for a rare request of a client.

@@ -17,7 +17,7 @@ A node sends a request to another node with a `Call`. It gets exactly one outcom
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from enum import Enum, IntEnum
 from typing import Any, Final, TypeAlias
 
@@ -82,16 +82,22 @@ class Request:
 
     Some handlers find topics that the request does not name, for example in a fetch session. They must ask `may_use` for each of these
     topics. It is None if the client needs no permission (see `tautolog.core.permissions`).
+
+    Pipelined Produce requests for one topic come as one request with all their batches, and get one answer. Then `run` has the number
+    of batches of each (see `tautolog.core.api._runs`).
     """
 
-    __slots__ = ("body", "client_id", "key", "may_use", "token", "version")
+    __slots__ = ("body", "client_id", "key", "may_use", "run", "token", "version")
 
-    def __init__(self, key: int, version: int, client_id: str | None, body: Message, token: Token) -> None:
+    def __init__(
+        self, key: int, version: int, client_id: str | None, body: Message, token: Token, run: Sequence[int] = ()
+    ) -> None:
         self.key = key
         self.version = version
         self.client_id = client_id
         self.body = body
         self.token = token
+        self.run = run
         self.may_use: MayUse | None = None
 
 

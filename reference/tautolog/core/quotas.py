@@ -63,6 +63,15 @@ class Quotas:
             self._runtime.outbox.append(Mute(peer, wait_ms))
         return wait_ms
 
+    def room(self, key: str, peer: Peer, client_id: str | None) -> float | None:
+        """Return how many bytes `count` would accept without a wait, or None if the client has no quota."""
+        group = self._find(key, peer, client_id) if self._metadata.image.quotas else None
+        if group is None:
+            return None
+        now_ms = self._runtime.now.monotonic_ms
+        idle_ms = now_ms - self._burst_ms()
+        return (now_ms - max(self._used_until.get(group, idle_ms), idle_ms)) * group[-1] / 1000
+
     def count_time(self, peer: Peer, client_id: str | None, spent_ms: float) -> int:
         """Count time that the server has measured for a client (KIP-124). Return how many milliseconds the client has to wait.
 

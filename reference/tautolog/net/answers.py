@@ -15,9 +15,10 @@ from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.api_keys import API_VERSIONS, PRODUCE
 from tautolog.net.meter import Timing
 from tautolog.wire.codec import encode_response
+from tautolog.wire.runs import Run, encode_answers
 
 MOST_WAITING: Final = 512
-"""The maximum number of requests of one connection without an answer."""
+"""The maximum number of requests of one connection without an answer. A run counts as one."""
 
 
 class Asker(Protocol):
@@ -111,6 +112,20 @@ class Throttled(OpenRequest):
         if hasattr(message, "throttle_time_ms"):
             message.throttle_time_ms = max(message.throttle_time_ms, self.connection.muted_ms)
         return super().encode(message)
+
+
+class OpenRun(OpenRequest):
+    """Pipelined Produce requests that the node handles as one (`tautolog.wire.runs`)."""
+
+    __slots__ = ("_correlation_ids", "_counts")
+
+    def __init__(self, connection: Asker, version: int, run: Run) -> None:
+        super().__init__(connection, PRODUCE, version, run.correlation_ids[0])
+        self._correlation_ids, self._counts = run.correlation_ids, run.counts  # `run` has views of the receive buffer
+
+    def encode(self, message: Any) -> list[Buffer]:
+        """Encode the answers to all of them."""
+        return [encode_answers(self.version, self._correlation_ids, self._counts, message)]
 
 
 class Answers:

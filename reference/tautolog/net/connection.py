@@ -10,6 +10,8 @@ Back-pressure limits the memory for one peer:
 * A client that has exceeded its quota is not served for some time.
 * While too many bytes wait for all sockets of a listener, no fetch is served (`tautolog.net.listener`).
 
+Produce requests that have arrived together go to the node as one run (`tautolog.wire.runs`).
+
 The node gets views of the receive buffer. They are writable, and valid until the call returns.
 """
 
@@ -22,16 +24,18 @@ from typing import Final, cast
 
 from tautolog.core.errors import ErrorCode, ProtocolError
 from tautolog.core.messages._base import Buffer
-from tautolog.core.messages.api_keys import API_VERSIONS, ENVELOPE, FETCH
+from tautolog.core.messages.api_keys import API_VERSIONS, ENVELOPE, FETCH, PRODUCE
 from tautolog.core.messages.api_versions import ApiVersionsRequest
 from tautolog.core.messages.envelope import EnvelopeResponse
 from tautolog.core.messages.fetch import FetchRequest
+from tautolog.core.messages.produce import ProduceRequest
 from tautolog.core.node import Peer, Request
 from tautolog.core.ports import Instant
-from tautolog.net.answers import Answers, OpenRequest, Throttled, UnknownVersion
+from tautolog.net.answers import Answers, OpenRequest, OpenRun, Throttled, UnknownVersion
 from tautolog.net.listener import LINGER_MS, Listener
 from tautolog.net.meter import Sample
 from tautolog.net.receiving import ReceiveBuffer
+from tautolog.wire import runs
 from tautolog.wire.codec import decode_request
 from tautolog.wire.frames import SIZE_BYTES
 
@@ -40,7 +44,7 @@ MOST_UNSERVED: Final = 64 * 1024
 MOST_UNSENT: Final = 256 * 1024
 """If this many bytes of answers are ready, they are written before the next request is served."""
 TURN: Final = 64
-"""The maximum number of requests in one turn. Then other connections have their turn."""
+"""After this number of requests, other connections have their turn."""
 JOINED: Final = 128 * 1024
 """Small answers up to this size are joined, and written with one call."""
 SMALL_FETCH: Final = 256 * 1024
@@ -65,6 +69,7 @@ class Connection(asyncio.BufferedProtocol):
         "_listener",
         "_muted",
         "_reading",
+        "_run_limit",
         "_sample",
         "_state",
         "_transport",
@@ -84,6 +89,7 @@ class Connection(asyncio.BufferedProtocol):
         self._answers = Answers()
         self._frame_limit = listener.frame_limit
         self._reading = True
+        self._run_limit = runs.MOST_BATCHES
         self._sample = Sample()
         self._muted: asyncio.TimerHandle | None = None
         self._turn_due = False
@@ -271,7 +277,7 @@ class Connection(asyncio.BufferedProtocol):
             buffer.release()
             return
         buffer.settle()
-        if served == TURN:
+        if served >= TURN:
             self.continue_soon()
         if not self._reading or buffer.end - buffer.begin >= MOST_UNSERVED:
             self._read_on()
@@ -297,13 +303,12 @@ class Connection(asyncio.BufferedProtocol):
         served = 0
         try:
             for frame in self._buffer.frames(self._frame_limit):
-                if served == TURN or self._state is not State.OPEN:
+                if served >= TURN or self._state is not State.OPEN:
                     break
                 may_wait = answers.open or listener.no_fetches or self.blocked_ms is not None or self._muted
                 if may_wait and self._has_to_wait(frame):
                     break
-                served += 1
-                self._request(now, frame)
+                served += self._request(now, frame)
                 if answers.size >= MOST_UNSENT:
                     self._send()
         except ProtocolError as error:
@@ -318,8 +323,8 @@ class Connection(asyncio.BufferedProtocol):
             return True
         return self.blocked_ms is not None or self._muted is not None or self._answers.hold_back(key)
 
-    def _request(self, now: Instant, frame: memoryview) -> None:
-        """Decode one frame and give it to the node."""
+    def _request(self, now: Instant, frame: memoryview) -> int:
+        """Decode one frame and give it to the node, with the next ones if they are a run. Return the number of requests."""
         limits = self._listener.client_limits
         began = limits.clock() if limits and limits.has_quotas() else None
         key, version, correlation_id, client_id, body = decode_request(frame)
@@ -336,19 +341,45 @@ class Connection(asyncio.BufferedProtocol):
             if key == FETCH and self._listener.small_fetches:
                 fetch = cast("FetchRequest", body)
                 fetch.max_bytes = min(fetch.max_bytes, SMALL_FETCH)
-        self._answers.open.append(request)
+        message = Request(key, version, client_id, body, request)
+        size, buffer = len(frame), self._buffer
+        if key == PRODUCE and buffer.served < buffer.end and kind is OpenRequest:
+            size += self._gather(now, message)
+        self._answers.open.append(message.token)
         driver = self._listener.driver
         if driver.meter is None:
-            driver.receive(now, self.peer, Request(key, version, client_id, body, request))
+            driver.receive(now, self.peer, message)
         elif self._sample.skip and key == self._sample.key:
             self._sample.skip -= 1
-            driver.receive(now, self.peer, Request(key, version, client_id, body, request))
+            driver.receive(now, self.peer, message)
         else:
-            driver.meter.receive(
-                now, self.peer, Request(key, version, client_id, body, request), len(frame), self._sample
-            )
+            driver.meter.receive(now, self.peer, message, size, self._sample)
         if began is not None and limits:
             limits.count_time(self.peer, client_id, began)
+        return len(message.run) or 1
+
+    def _gather(self, now: Instant, message: Request) -> int:
+        """Add the next requests in the buffer to a Produce request, as far as the node takes them at once. Return their size."""
+        run_length, buffer, most = self._listener.driver.run_length, self._buffer, self._run_limit
+        if run_length is None:
+            return 0
+        self._run_limit = min(2 * most, runs.MOST_BATCHES)
+        body, data = cast("ProduceRequest", message.body), buffer.data[buffer.begin : buffer.end]
+        first = message.version, message.token.correlation_id, message.client_id
+        run = runs.gather(*first, body, data, frame_limit=self._frame_limit, most=most)
+        if run is None:
+            return 0
+        message.run = run.counts
+        length = run_length(now, self.peer, message)
+        if length < len(run.counts):
+            run.keep(length)
+            self._run_limit = length + 1  # the others are decoded again, so this must not happen to many each time
+        if length == 1:
+            message.run = ()
+            return 0
+        message.token = OpenRun(self, message.version, run)
+        buffer.served = buffer.begin + run.ends[-1]
+        return run.ends[-1] - run.ends[0] - (length - 1) * SIZE_BYTES
 
     # answers
 

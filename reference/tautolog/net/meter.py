@@ -108,7 +108,7 @@ class Meter:
         self.clients: dict[str | None, Client] = {}
 
     def receive(self, now: Instant, peer: Peer, request: Request, size: int, sample: Sample) -> None:
-        """Pass on a request of `size` bytes. Its token is an `OpenRequest`."""
+        """Pass on a request of `size` bytes. Its token is an `OpenRequest`. Each request of a run counts with the time of the run."""
         began = perf_counter()
         self._receive(now, peer, request)
         local = perf_counter() - began
@@ -118,10 +118,11 @@ class Meter:
             times = self._of_clients[request.key]
             client = self.clients.get(request.client_id) or self._client(request.client_id or "")
         weight = sample.take(request.key, began) if request.key <= FETCH and self._slow_s == math.inf else 1
-        client.requests += weight
+        requests = weight * (len(request.run) or 1)
+        client.requests += requests
         client.bytes_in += weight * size
         chunks = request.token.answer_bytes
-        timing = Timing(self, times, client, peer, request.client_id, began, local, weight)
+        timing = Timing(self, times, client, peer, request.client_id, began, local, weight, requests)
         if chunks is not None:
             self.finish(timing, began + local, sum(map(len, chunks)))
             return
@@ -132,8 +133,8 @@ class Meter:
     def finish(self, timing: Timing, ended: float, size: int) -> None:
         """Count a request that has its answer of `size` bytes."""
         total = ended - timing.began
-        timing.times.counts[bisect_left(_BUCKETS_S, total)] += timing.weight
-        timing.times.seconds += timing.weight * total
+        timing.times.counts[bisect_left(_BUCKETS_S, total)] += timing.requests
+        timing.times.seconds += timing.requests * total
         timing.client.bytes_out += timing.weight * size
         if total >= self._slow_s:
             self._report(timing, ended)
@@ -180,7 +181,7 @@ class Meter:
 class Timing:
     """The times of one request, in seconds. It does not keep the request, which has views of the receive buffer."""
 
-    __slots__ = ("_meter", "began", "client", "client_id", "decided", "local", "peer", "times", "weight")
+    __slots__ = ("_meter", "began", "client", "client_id", "decided", "local", "peer", "requests", "times", "weight")
 
     def __init__(
         self,
@@ -192,6 +193,7 @@ class Timing:
         began: float,
         local: float,
         weight: int,
+        requests: int,
     ) -> None:
         self._meter = meter
         self.times = times
@@ -201,6 +203,7 @@ class Timing:
         self.began = began
         self.local = local
         self.weight = weight
+        self.requests = requests
         self.decided: float | None = None
 
     def decide(self) -> None:

@@ -120,6 +120,8 @@ class Driver:
         self.left: Callable[[], None] = lambda: None
         self.meter: Meter | None = None
         """If there is a meter, the connections pass their requests to it, and it calls `receive`."""
+        self.run_length: Callable[[Instant, Peer, Request], int] | None = getattr(node, "run_length", None)
+        """`Broker.run_length`. A node without it gets each Produce request alone."""
         self.stops_on_bugs = False
         """Whether a contained exception stops the node, too, so that no test or simulation can miss it."""
         self.contained = 0

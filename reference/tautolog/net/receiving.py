@@ -26,12 +26,14 @@ class ReceiveBuffer:
     After each read, and before another connection reads, the caller takes the `frames` and then calls `settle`.
     """
 
-    __slots__ = ("_shared", "begin", "data", "end")
+    __slots__ = ("_shared", "begin", "data", "end", "served")
 
     def __init__(self, shared: memoryview) -> None:
         self._shared = shared
         self.data = shared
         self.begin = self.end = 0
+        self.served = 0
+        """The position after the frame that is being served. The caller moves it if it serves the next frames, too."""
 
     def room(self) -> memoryview:
         """Return the buffer for the next bytes. The caller adds their number to `end`."""
@@ -52,8 +54,9 @@ class ReceiveBuffer:
             stop = begin + SIZE_BYTES + size
             if stop > end:
                 return
+            self.served = stop
             yield data[begin + SIZE_BYTES : stop]
-            self.begin = begin = stop
+            self.begin = begin = self.served
 
     def settle(self) -> None:
         """Keep the incomplete frame, and release memory that is not needed."""

@@ -29,7 +29,7 @@ BUGS = [
     Edit(Follower._take, "min(own_end, ", "max(own_end, ", "quorum", "removes nothing"),
     Edit(Follower._installed, "self._retry()", "pass", "quorum", "nothing starts its next fetch"),
     Edit(Acls._changed, "if not self._lengths[length]:", "if step < 0:", "ACLs", "with the ACLs"),
-    Edit(Connection._take_turn, "served == TURN", "False", "connections", "does not serve|has no answer"),
+    Edit(Connection._take_turn, "served >= TURN", "False", "connections", "does not serve|has no answer"),
     Edit(Connection.refuse, "self._send()", "pass", "connections", "takes the answers"),
 ]
 

@@ -21,11 +21,11 @@ def acknowledges_records_without_appending_them(patch):
     real = Partition.append
     calls = []
 
-    def append(self, records, now, checked=None):
+    def append(self, records, now, *more):
         calls.append(1)
         if len(calls) % 20 == 0:
             return Appended(ErrorCode.NONE, self.log_end_offset, -1, 0)
-        return real(self, records, now, checked)
+        return real(self, records, now, *more)
 
     patch.setattr(Partition, "append", append)
 
@@ -38,9 +38,9 @@ def appends_refused_records(patch):
     real = Partition.append
     calls = []
 
-    def append(self, records, now, checked=None):
+    def append(self, records, now, *more):
         calls.append(1)
-        done = real(self, records, now, checked)
+        done = real(self, records, now, *more)
         if len(calls) % 20 == 0 and done.error == ErrorCode.NONE:
             return Appended(ErrorCode.POLICY_VIOLATION)
         return done

@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.produce import ProduceRequest
-from tautolog.core.partition.validation import Checked, InvalidBatch, checking
+from tautolog.core.partition.validation import Checked, InvalidBatch, check_quickly, reading
 from tautolog.core.records.batch import COMPRESSION_MASK, TRANSACTIONAL
 from tautolog.core.services import Services
 from tautolog.core.slices import ENTRY, RECORD
-from tautolog.core.steps import Steps, bytes_cost
+from tautolog.core.steps import Steps
 from tautolog.core.topic_partition import TopicPartition
 
 MOST_REPEATS: Final = 128
@@ -18,6 +19,10 @@ MOST_REPEATS: Final = 128
 _SMALL_BYTES: Final = 64 << 10
 _BATCH_BYTES: Final = _SMALL_BYTES // MOST_REPEATS
 """Each batch counts this much more than its size, so a small request cannot have too many repeats."""
+_CHECKSUM_SHIFT: Final = 12
+"""The checksum of 4 KiB costs one unit."""
+_PAUSE_AFTER: Final = 500
+"""A pause after each small batch would cost a tenth of its check."""
 _ATTRIBUTES_AT: Final = 22
 """The position of the lower byte of the attributes in the header of a batch."""
 _REPEATED: Final = InvalidBatch(
@@ -38,6 +43,11 @@ def survey(body: ProduceRequest) -> tuple[bool, bool]:
     return size <= _SMALL_BYTES and not attributes & COMPRESSION_MASK, attributes & TRANSACTIONAL != 0
 
 
+def is_transactional(records: Buffer | None) -> bool:
+    """Whether the header of a batch says that it is transactional. Nothing else is checked."""
+    return records is not None and len(records) > _ATTRIBUTES_AT and records[_ATTRIBUTES_AT] & TRANSACTIONAL != 0
+
+
 def checking_all(broker: Services, body: ProduceRequest) -> Steps[list[Checked | None]]:
     """Return the result for each batch in the order of the request, or None for a batch whose partition this broker does not lead.
 
@@ -45,22 +55,37 @@ def checking_all(broker: Services, body: ProduceRequest) -> Steps[list[Checked |
     """
     results: list[Checked | None] = []
     named: set[TopicPartition] = set()
-    repeats = 0
+    repeats = cost = 0
     for topic in body.topic_data:
         known = broker.image.by_id.get(topic.topic_id)
         name = topic.name if known is None else known.name
+        index = config = None
         for data in topic.partition_data:
-            key = name, data.index
-            repeats += key in named
-            partition = broker.replicas.partitions.get(key) or broker.replicas.open_now(*key)
-            if partition is None or not partition.leads:
-                results.append(None)
-                yield ENTRY
-            elif key in named and repeats > MOST_REPEATS:
-                results.append(_REPEATED)
-                yield ENTRY
+            if data.index == index:
+                repeated = config is not None
             else:
-                named.add(key)
-                results.append((yield from checking(data.records, partition.log.config, broker.now.wall_ms)))
-                yield RECORD + bytes_cost(len(data.records or b"")) // 8  # the checksum is fast
+                index = data.index
+                key = name, index
+                repeated = key in named
+                partition = broker.replicas.partitions.get(key) or broker.replicas.open_now(*key)
+                config = partition.log.config if partition is not None and partition.leads else None
+                if config is not None:
+                    named.add(key)
+            repeats += repeated
+            if config is None or (repeated and repeats > MOST_REPEATS):
+                results.append(None if config is None else _REPEATED)
+                cost += ENTRY
+            else:
+                records, now_ms = data.records, broker.now.wall_ms
+                cost += RECORD + (len(records or b"") >> _CHECKSUM_SHIFT)
+                found = check_quickly(records, config, now_ms)
+                if found is None:
+                    results.append((yield from reading(records, config, now_ms)))
+                    index = None  # the partition may have changed during a pause
+                else:
+                    results.append(found)
+            if cost > _PAUSE_AFTER:
+                yield cost
+                cost, index = 0, None
+    yield cost
     return results

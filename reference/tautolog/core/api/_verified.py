@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 
 from tautolog.core.errors import ErrorCode
+from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.produce import ProduceRequest
 from tautolog.core.node import Request
 from tautolog.core.partition.partition import Partition
@@ -127,6 +128,16 @@ def _is_open(broker: Services, partition: TopicPartition, batch: Batch) -> bool:
     """Whether the partition has the first records of this transaction."""
     producers = broker.replicas.partitions[partition].log.producers
     return producers.in_transaction(batch.producer_id, batch.producer_epoch)
+
+
+def continues_transaction(broker: Services, key: TopicPartition, records: Buffer | None) -> tuple[int, int] | None:
+    """Return the producer id and the epoch of a batch if the partition has earlier records of its transaction."""
+    try:
+        batch = parse(records or b"")
+    except RecordsError:
+        return None
+    is_open = batch.is_transactional and key in broker.replicas.partitions and _is_open(broker, key, batch)
+    return (batch.producer_id, batch.producer_epoch) if is_open else None
 
 
 def copy_records(body: ProduceRequest) -> None:

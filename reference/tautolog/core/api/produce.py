@@ -11,18 +11,20 @@ transactional id they are refused with TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
 
 The max timestamp in the header of a batch is corrected. Compressed records that the broker has to read may expand to 32 MiB, or to
 `max.message.bytes` if that is more; above it they get MESSAGE_TOO_LARGE. A request may name partitions again 128 times.
+
+Pipelined requests for one topic are handled together, with one write for each partition. Their answers are the same as one by one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
-from itertools import filterfalse
+from itertools import filterfalse, islice
 from typing import Final
 
 from tautolog.core.api._acks import ALL, Awaited, DelayedAnswer, refuse
 from tautolog.core.api._checked import checking_all, survey
-from tautolog.core.api._verified import Confirmation, copy_records, not_in_transaction, verified
+from tautolog.core.api._verified import Confirmation, continues_transaction, copy_records, not_in_transaction, verified
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.produce import (
     BatchIndexAndErrorMessage,
@@ -37,6 +39,7 @@ from tautolog.core.messages.produce import (
 )
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.node import CONTROLLERS, Disconnect, Peer, Request
+from tautolog.core.partition.joining import Following
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import Appended
 from tautolog.core.partition.validation import Checked, marked_zstd
@@ -72,7 +75,8 @@ def handle(broker: Services, peer: Peer, request: Request) -> ProduceResponse | 
         produce.error = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
     turns = broker.replicas.turns
     # A small request also waits behind a long one of its connection, because the records of a producer must keep their order.
-    if (not small or peer.connection in turns.waiting) and not produce.take_turn():
+    # Only batches that were checked first can share a write, so a run is never small.
+    if (not small or request.run or peer.connection in turns.waiting) and not produce.take_turn():
         copy_records(body)  # the server uses their buffer again
         return None
     if body.transactional_id is None:
@@ -97,7 +101,7 @@ class _Produce:
         """The result for each batch in turn, if the batches were checked before the first append."""
         self.outside: Errors | None = None
         """The partitions whose batches do not belong to an ongoing transaction. None without a transactional id."""
-        self.touched: list[Partition] = []
+        self.touched: dict[Partition, None] = {}
         """The partitions whose followers and consumers must still be told of new records."""
         self.awaited: list[Awaited] = []
         self.refused = False
@@ -116,22 +120,50 @@ class _Produce:
         return response
 
     def _append(self, topic: TopicProduceData, batches: list[PartitionProduceData]) -> list[PartitionProduceResponse]:
-        """Append batches to the partitions of one topic, and return the answer for each.
+        """Append batches to the partitions of one topic, and return the answer for each."""
+        name, unknown_id = (topic.name, _NONE) if self.request.version < _IDS_SINCE else _name_of(self.broker, topic)
+        if self.checks is None:
+            return self._append_in_order(topic, name, unknown_id, batches, None)
+        checks = list(islice(self.checks, len(batches)))
+        indexes = [data.index for data in batches]
+        if not self.request.run or indexes == sorted(indexes):
+            return self._append_in_order(topic, name, unknown_id, batches, checks)
+        # The batches of a partition keep their order, and become neighbours.
+        order = sorted(range(len(batches)), key=indexes.__getitem__)
+        answers = self._append_in_order(
+            topic, name, unknown_id, [batches[at] for at in order], [checks[at] for at in order]
+        )
+        return [answers[at] for at in sorted(range(len(order)), key=order.__getitem__)]
 
-        The first reason to refuse a batch decides its error. `Partition.append` checks the records and the producer.
+    def _append_in_order(
+        self,
+        topic: TopicProduceData,
+        name: str,
+        unknown_id: ErrorCode,
+        batches: list[PartitionProduceData],
+        checks: list[Checked | None] | None,
+    ) -> list[PartitionProduceResponse]:
+        """The first reason to refuse a batch decides its error. `Partition.append` checks the records and the producer.
+
+        If a batch is appended, none of these reasons applies to the next batches of its producer and partition. So they may join it.
         """
         broker, version, acks = self.broker, self.request.version, self.body.acks
         replicas, earlier, now = broker.replicas, broker.refused_batches, broker.now
-        error, checks, outside = self.error, self.checks, self.outside
-        name, unknown_id = (topic.name, _NONE) if version < _IDS_SINCE else _name_of(broker, topic)
-        answers = []
-        for data in batches:
-            checked = None if checks is None else next(checks)
-            partition = replicas.partitions.get((name, data.index)) or replicas.open_now(name, data.index)
+        error, outside, count = self.error, self.outside, len(batches)
+        answers: list[PartitionProduceResponse] = []
+        at = end = 0
+        while at < count:
+            if self.refused and not acks and self.request.run:
+                break  # the connection ends, so the later requests are lost
+            data = batches[at]
+            index = data.index
+            checked = None if checks is None else checks[at]
+            at += 1
+            partition = replicas.partitions.get((name, index)) or replicas.open_now(name, index)
             if error:
                 appended = Appended(error)
             elif partition is None:
-                appended = Appended(unknown_id or replicas.missing(name, data.index))
+                appended = Appended(unknown_id or replicas.missing(name, index))
             elif version < _ZSTD_SINCE and marked_zstd(data.records):
                 appended = Appended(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
             elif acks not in {-1, 0, 1}:
@@ -141,8 +173,8 @@ class _Produce:
             elif not partition.leads or (checks and checked is None):
                 # If this broker did not lead while the checks ran, the batch is unchecked, and may be too long for this step.
                 appended = Appended(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-            elif outside and (name, data.index) in outside:
-                appended = not_in_transaction(outside[name, data.index])
+            elif outside and (name, index) in outside:
+                appended = not_in_transaction(outside[name, index])
             elif acks == ALL and not partition.has_quorum():
                 # The batch could not be committed now. It is refused before the append, so a retry makes no duplicate.
                 appended = Appended(ErrorCode.NOT_ENOUGH_REPLICAS, log_start_offset=partition.log.start_offset)
@@ -150,24 +182,38 @@ class _Produce:
                 # An earlier batch of this producer was refused, and must come again first.
                 appended = Appended(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, log_start_offset=partition.log.start_offset)
             else:
-                appended = partition.append(data.records, now, checked)
-                self.touched.append(partition)
-            answer = _answer(data.index, appended)
+                following: Following = ()
+                if checks and at < count and batches[at].index == index:
+                    end = end if end > at else _end_of_partition(batches, at, version)
+                    following = zip(batches[at:end], checks[at:end], strict=True)
+                appended = partition.append(data.records, now, checked, following)
+                self.touched[partition] = None
+            answer = _answer(index, appended)
             answers.append(answer)
 
             if appended.error or partition is None:
                 self._remember_refusal(name, topic, data, appended.error)
                 continue
+            joined, end_offset = appended.joined, appended.end_offset
+            if joined:
+                time_ms, start_offset = appended.log_append_time_ms, appended.log_start_offset
+                answers += [
+                    PartitionProduceResponse(index, _NONE, one.base_offset, time_ms, start_offset, [], None, _NO_LEADER)
+                    for one in joined
+                ]
+                at += len(joined)
+                end_offset = joined[-1].next_offset
             if broker.traffic is not None:
                 traffic = broker.traffic[partition.topic_id]
-                traffic.bytes_in += len(data.records or b"")
-                traffic.messages_in += appended.end_offset - appended.base_offset
+                traffic.bytes_in += sum([len(one.records or b"") for one in batches[at - 1 - len(joined) : at]])
+                traffic.messages_in += end_offset - appended.base_offset
             # A repeated batch is not appended again, but it waits like its first copy, which may not be safe yet.
-            uncommitted = acks == ALL and appended.end_offset > partition.high_watermark
-            if uncommitted or (
-                partition.flushes is not None and acks and appended.end_offset > partition.flushed_offset
-            ):
+            uncommitted = acks == ALL and end_offset > partition.high_watermark
+            if uncommitted or (partition.flushes is not None and acks and end_offset > partition.flushed_offset):
                 self.awaited.append((partition, appended.end_offset, answer))
+                if joined:
+                    pairs = zip(joined, answers[-len(joined) :], strict=True)
+                    self.awaited += [(partition, one.base_offset + one.record_count, own) for one, own in pairs]
         return answers
 
     def _remember_refusal(
@@ -176,7 +222,8 @@ class _Produce:
         """Keep later batches of the producer from overtaking one that was refused."""
         self.refused = True
         self.broker.refused_batches.add(topic, data, error, self.broker.now.monotonic_ms)
-        if self.outside is not None:  # `verified` checks only the first batch for a partition
+        # `verified` checks only the first batch for a partition. In an open transaction, the log checks the others.
+        if self.outside is not None and not (continues_transaction(self.broker, (name, data.index), data.records)):
             self.outside.setdefault((name, data.index), ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
 
     def _conclude(self, topics: list[TopicProduceResponse]) -> ProduceResponse | None:
@@ -272,7 +319,7 @@ class _Produce:
                 awaited += [(one, one[0].leader_epoch) for one in self.awaited]
                 for partition in self.touched:
                     partition.announce()
-                self.awaited, self.touched = [], []
+                self.awaited, self.touched = [], {}
                 yield len(batches) * FILE
         for (partition, end_offset, answer), leader_epoch in awaited:
             if partition.leads and partition.leader_epoch == leader_epoch:
@@ -280,6 +327,15 @@ class _Produce:
             else:  # the leader has changed between two slices, so other records may have these offsets now
                 refuse(answer, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         return self._conclude(topics)
+
+
+def _end_of_partition(batches: list[PartitionProduceData], first: int, version: int) -> int:
+    """Return where the neighbours with the same partition end. A batch that this version must not have ends them, too."""
+    index = batches[first].index
+    for at in range(first, len(batches)):
+        if batches[at].index != index or (version < _ZSTD_SINCE and marked_zstd(batches[at].records)):
+            return at
+    return len(batches)
 
 
 def _name_of(broker: Services, topic: TopicProduceData) -> tuple[str, ErrorCode]:

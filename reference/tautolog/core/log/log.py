@@ -41,6 +41,7 @@ from tautolog.core.log.config import LogConfig
 from tautolog.core.log.dropping import Dropped
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
+from tautolog.core.log.index import TIME_ENTRY
 from tautolog.core.log.lookup import TimestampOffset, first_at, newest
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.reader import Reader
@@ -89,7 +90,7 @@ class Log:
         self.high_watermark = 0
         """All records below it are committed. The owner sets it; `open` restores it from the last checkpoint."""
         self.unscanned = 0
-        """The data that a start after a crash must scan: bytes, and `BATCH_COST` for each append."""
+        """The data that a start after a crash must scan: bytes, and `BATCH_COST` for each batch."""
         self.epochs = EpochCache()
         self.producers = ProducerStates()
         self._storage = storage
@@ -293,12 +294,22 @@ class Log:
         segment.modified_ms = now.wall_ms
         self.end_offset = last_offset + 1
         self.size_bytes += size
-        cost = size + BATCH_COST
+        cost = size + BATCH_COST * len(batches)
         self.unscanned += cost
         work = self._work
         work.added += cost
         if work.added > LIMIT:
             work.exceeded()
+
+    def fits(self, size: int, batches: list[Batch], now: Instant) -> bool:
+        """Whether the active segment takes all of `batches`, which have `size` bytes, even if they are appended one by one."""
+        segment = self._active
+        return (
+            segment is not None
+            and segment.size > 0
+            and segment.index_bytes + len(batches) * TIME_ENTRY < self.config.segment_index_bytes
+            and not must_roll(segment, self.config, size, batches, now.wall_ms)
+        )
 
     def _next_segment(self, first_offset: int, last_offset: int, now: Instant) -> Segment:
         """Create the segment for these offsets.

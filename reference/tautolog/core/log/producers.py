@@ -21,7 +21,7 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.log.aborted import LAST_OFFSET, Aborted, AbortedIndex
 from tautolog.core.messages._base import Buffer
 from tautolog.core.protections import Protection
-from tautolog.core.records.batch import MAX_SEQUENCE, NO_SEQUENCE, Batch
+from tautolog.core.records.batch import MAX_SEQUENCE, NO_SEQUENCE, TRANSACTIONAL, Batch
 from tautolog.core.records.control import ControlType, EndMarker, read_end_marker
 from tautolog.core.records.crc32c import crc32c
 from tautolog.core.records.errors import RecordsError
@@ -359,6 +359,18 @@ class ProducerStates:
             position += _OLDER.size
             yield SPAN
         return position
+
+
+def follows(batch: Batch, earlier: Batch) -> bool:
+    """Whether `ProducerStates.check` accepts `batch` in any log that has just accepted and appended `earlier`."""
+    if batch.producer_id < 0:
+        return earlier.producer_id < 0
+    return (
+        batch.producer_id == earlier.producer_id
+        and batch.producer_epoch == earlier.producer_epoch >= 0
+        and batch.base_sequence == earlier.base_sequence + earlier.record_count & MAX_SEQUENCE
+        and not (batch.attributes ^ earlier.attributes) & TRANSACTIONAL
+    )
 
 
 def without_aborted(content: Buffer, markers: AbstractSet[int]) -> bytes | None:

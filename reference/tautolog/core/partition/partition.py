@@ -28,8 +28,9 @@ from tautolog.core.messages.fetch import (
 from tautolog.core.metadata import image
 from tautolog.core.partition.flushes import Flushes
 from tautolog.core.partition.in_sync import InSync
+from tautolog.core.partition.joining import Following, join
 from tautolog.core.partition.results import Appended, failed
-from tautolog.core.partition.validation import Checked, InvalidBatch, check_quickly, checking
+from tautolog.core.partition.validation import Checked, InvalidBatch, check_quickly, reading
 from tautolog.core.ports import Instant, StorageError
 from tautolog.core.protections import Protection
 from tautolog.core.records.batch import (
@@ -85,6 +86,7 @@ HIGH_WATERMARK: Final = -1
 """In DeleteRecords, this offset means all committed records."""
 
 NO_LEADER_ID: Final = -1
+_NONE: Final = ErrorCode.NONE
 
 FETCHED_AT_ONCE: Final = 256
 """The batches that a follower appends with one write. An answer of the leader can have 15,000."""
@@ -435,25 +437,30 @@ class Partition:
                     fetch.complete()
             self._stable = stable
 
-    def append(self, records: Buffer | None, now: Instant, checked: Checked | None = None) -> Appended:
+    def append(
+        self, records: Buffer | None, now: Instant, checked: Checked | None = None, following: Following = ()
+    ) -> Appended:
         """Check a client's batch, write the offset and the leader epoch into it, and append it.
 
-        `checked` is the result of `validation.checking`, if the caller has it. The transaction coordinator must know the transaction
+        `checked` is the result of `validation`, if the caller has it. The transaction coordinator must know the transaction
         of the batch, if it has one (see `transactions.verification`). A read-only buffer is copied first. Call `announce` after all
         appends of a request, to inform the waiting fetches.
+
+        The first batches of `following` share the write, as far as an append of each would succeed and go to the same segment. The
+        result names them. The caller appends the others with further calls, so each error comes from a call of its own.
         """
         log = self.log
         found = (
             checked
             or check_quickly(records, log.config, now.wall_ms)
-            or finish(checking(records, log.config, now.wall_ms))
+            or finish(reading(records, log.config, now.wall_ms))
         )
         if isinstance(found, Batch):
             batch = found
         elif isinstance(found, InvalidBatch):
             return self._refused(found)
         else:
-            batch, records = found[0], found[1] or records
+            batch, records = found
         assert records is not None
         if batch.producer_id >= 0:
             known = log.producers.check(batch)
@@ -466,21 +473,40 @@ class Partition:
                 return Appended(known, log_start_offset=log.start_offset)
         size = batch.size
         data = records if type(records) is memoryview and len(records) == size else memoryview(records)[:size]
+        batch.position = 0  # an earlier call may have tried to join it
+        batches = [batch]
+        if following:
+            data = join(data, batches, following)
         if data.readonly:
             data = memoryview(bytearray(data))
-        append_time = -1
-        if log.config.message_timestamp_type == "LogAppendTime":
-            append_time = now.wall_ms
-            stamp(data, batch, append_time, log_append_time=True)
-        base_offset = log.end_offset
-        assign(data, batch, base_offset, self.leader_epoch)
-        try:
-            log.append(data, [batch], now)
-        except StorageError as error:
-            self._storage_failed(error)
+        append_time = now.wall_ms if log.config.message_timestamp_type == "LogAppendTime" else -1
+        offset, leader_epoch = log.end_offset, self.leader_epoch
+        for one in batches:
+            if append_time >= 0:
+                stamp(data, one, append_time, log_append_time=True)
+            assign(data, one, offset, leader_epoch)
+            offset += one.record_count
+        if not self._write(data, batches, now):
             return Appended(ErrorCode.KAFKA_STORAGE_ERROR)
-        self._appended(base_offset, size)
-        return Appended(ErrorCode.NONE, base_offset, append_time, log.start_offset, end_offset=log.end_offset)
+        self._appended(batches)
+        base_offset = batch.base_offset
+        end_offset = base_offset + batch.record_count
+        return Appended(_NONE, base_offset, append_time, log.start_offset, None, None, end_offset, batches[1:])
+
+    def _write(self, data: memoryview, batches: list[Batch], now: Instant) -> bool:
+        """Append as many of `batches` as the segment and the disk take at once, and remove the others from the list."""
+        while True:
+            try:
+                if len(batches) == 1 or self.log.fits(len(data), batches, now):
+                    self.log.append(data, batches, now)
+                    return True
+            except StorageError as error:
+                if len(batches) == 1:
+                    self._storage_failed(error)
+                    return False
+            half = len(batches) // 2
+            data = data[: batches[half].position]
+            del batches[half:]
 
     def append_internal(self, records: Sequence[Pair], now: Instant, producer: tuple[int, int] | None = None) -> int:
         """Append records of the broker itself, inform the waiting fetches, and return the first offset.
@@ -504,7 +530,7 @@ class Partition:
         batch = parse(data)
         assign(data, batch, self.log.end_offset, self.leader_epoch)
         self.log.append(data, [batch], now)
-        self._appended(batch.base_offset, len(data))
+        self._appended([batch])
         self.announce()
         return batch.base_offset
 
@@ -591,13 +617,15 @@ class Partition:
         start_offset = -1 if refusal.before_log else self.log.start_offset
         return Appended(refusal.code, -1, -1, start_offset, refusal.message, refusal.record_errors)
 
-    def _appended(self, base_offset: int, size: int) -> None:
-        if self.flushes is not None:
-            self.flushes.appended(base_offset, self.log.end_offset, self.log.config)
+    def _appended(self, batches: list[Batch]) -> None:
         if self.in_sync is not None or self.flushes is not None:
-            self._uncommitted.append((self.log.end_offset, size))
+            for batch in batches:
+                end_offset = batch.base_offset + batch.record_count
+                if self.flushes is not None:
+                    self.flushes.appended(batch.base_offset, end_offset, self.log.config)
+                self._uncommitted.append((end_offset, batch.size))
         elif self.waiting:
-            self._unannounced += size
+            self._unannounced += batches[-1].position + batches[-1].size
         self.advance_high_watermark()
         if self._storage_failing:
             self._storage_failing = False

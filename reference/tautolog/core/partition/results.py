@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.fetch import EpochEndOffset, LeaderIdAndEpoch, PartitionData, SnapshotId
+from tautolog.core.records.batch import Batch
 
 NO_DIVERGENCE: Final = EpochEndOffset()
 NO_LEADER: Final = LeaderIdAndEpoch()
@@ -17,13 +19,15 @@ class Appended:
     """The result of one append: an error, or the offset of the first record.
 
     `log_append_time_ms` is the time of the append if the topic uses LogAppendTime. For a repeated batch it is the
-    timestamp of the first append. Otherwise it is -1. `end_offset` is the offset after the batch.
+    timestamp of the first append. Otherwise it is -1. `end_offset` is the offset after the batch. `joined` has the
+    headers of the following batches that were appended with the same write.
     """
 
     __slots__ = (
         "base_offset",
         "end_offset",
         "error",
+        "joined",
         "log_append_time_ms",
         "log_start_offset",
         "message",
@@ -39,8 +43,10 @@ class Appended:
         message: str | None = None,
         record_errors: list[tuple[int, str]] | None = None,
         end_offset: int = -1,
+        joined: Sequence[Batch] = (),
     ) -> None:
         self.error = error
+        self.joined = joined
         self.end_offset = end_offset
         self.base_offset = base_offset
         self.log_append_time_ms = log_append_time_ms

@@ -10,7 +10,7 @@ small records. So a batch takes a fast path if its header is *plausible*:
 * of more records, the last one has the offset and the timestamp that the header states; if they are large, they fill the batch;
 * a compressed batch is small enough to be checked in this way after its decompression, or it is large and its count and timestamps are possible.
 
-The records of all other batches are read, and so are those that the topic's configs have a rule for. This can be long work (`checking`).
+The records of all other batches are read, and so are those that the topic's configs have a rule for. This can be long work (`reading`).
 A batch with a plausible header but invalid records may be appended, and consumers then report an error.
 """
 
@@ -22,18 +22,21 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.log.config import ANY_RECORD_BYTES, LogConfig
 from tautolog.core.messages._base import Buffer
 from tautolog.core.records.batch import (
+    CHECKED_FROM,
     COMPRESSION_MASK,
     CONTROL,
+    HEADER,
     HEADER_SIZE,
     LOG_APPEND_TIME,
+    MAGIC,
     OVERHEAD,
     Batch,
-    check,
     parse,
     stamp,
     wrapped,
 )
 from tautolog.core.records.codecs import Codec, packing, unpacked
+from tautolog.core.records.crc32c import crc32c
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import all_fields
 from tautolog.core.records.timestamps import ABSURD, DAY_MS, ends_as_stated, filled, walk
@@ -59,6 +62,7 @@ MOST_EXPANDED: Final = 32 << 20
 """The size that compressed records may have when the broker reads them, unless `max.message.bytes` is larger."""
 _MOST_ERRORS: Final = 1000
 """An answer names at most so many invalid records. A small compressed batch can have millions."""
+_read_header: Final = HEADER.unpack_from
 
 
 class InvalidBatch(NamedTuple):
@@ -75,8 +79,8 @@ class InvalidBatch(NamedTuple):
     before_log: bool = False
 
 
-Checked: TypeAlias = InvalidBatch | tuple[Batch, bytearray | None]
-"""A refusal, or the header of a valid batch with the bytes to append if they are not those of the client."""
+Checked: TypeAlias = InvalidBatch | Batch | tuple[Batch, bytearray]
+"""A refusal, or the header of a valid batch, with the bytes to append if they are not those of the client."""
 
 _INVALID: Final = InvalidBatch(ErrorCode.INVALID_RECORD)
 _NO_BATCH: Final = InvalidBatch(ErrorCode.INVALID_RECORD, before_log=True)
@@ -125,15 +129,19 @@ def _not_a_batch(records: Buffer, error: RecordsError) -> InvalidBatch:
 
 def check_quickly(records: Buffer | None, config: LogConfig, now_ms: int) -> InvalidBatch | Batch | None:
     """Return the refusal or the header of a batch for a topic with `config`, or None if its records must be read."""
-    batch = only_batch(records)
-    if isinstance(batch, InvalidBatch):
-        return batch
+    size = len(records or b"")
+    batch = Batch(0, *_read_header(records)) if records is not None and size >= HEADER_SIZE else None
+    if batch is None or batch.size != size or batch.magic != MAGIC:
+        found = only_batch(records)
+        if isinstance(found, InvalidBatch):
+            return found
+        batch, size = found, found.size
     assert records is not None
     if batch.base_offset:
         return _INVALID
-    if batch.size > config.max_message_bytes:
+    if size > config.max_message_bytes:
         return InvalidBatch(ErrorCode.MESSAGE_TOO_LARGE, before_log=True)
-    if not check(records, 0, batch):
+    if crc32c(records[CHECKED_FROM:size]) != batch.crc:
         return _CORRUPT
     attributes = batch.attributes
     compression = attributes & COMPRESSION_MASK
@@ -144,7 +152,7 @@ def check_quickly(records: Buffer | None, config: LogConfig, now_ms: int) -> Inv
         return _INVALID
     if batch.base_sequence < 0 <= batch.producer_id:
         return _INVALID
-    if not compression and batch.size - HEADER_SIZE < _SMALLEST_RECORD * count:
+    if not compression and size - HEADER_SIZE < _SMALLEST_RECORD * count:
         return _INVALID
     if config.compacts or attributes & LOG_APPEND_TIME or not _within_bounds(batch, config, now_ms):
         return None
@@ -152,7 +160,7 @@ def check_quickly(records: Buffer | None, config: LogConfig, now_ms: int) -> Inv
         return None
     if not (_trusted(batch, config) if compression else _plausible(records, batch)):
         return None
-    return batch if batch.size <= config.segment_bytes else InvalidBatch(ErrorCode.RECORD_LIST_TOO_LARGE)
+    return batch if size <= config.segment_bytes else InvalidBatch(ErrorCode.RECORD_LIST_TOO_LARGE)
 
 
 def _within_bounds(batch: Batch, config: LogConfig, now_ms: int) -> bool:
@@ -184,11 +192,11 @@ def _trusted(batch: Batch, config: LogConfig) -> bool:
     )
 
 
-def checking(records: Buffer | None, config: LogConfig, now_ms: int) -> Steps[Checked]:
-    """Check a batch completely. `records` is not used after the first pause, because the server may use its buffer again."""
-    found = check_quickly(records, config, now_ms)
-    if found is not None:
-        return found if isinstance(found, InvalidBatch) else (found, None)
+def reading(records: Buffer | None, config: LogConfig, now_ms: int) -> Steps[Checked]:
+    """Check the records of a batch for which `check_quickly` has returned None.
+
+    `records` is not used after the first pause, because the server may use its buffer again.
+    """
     assert records is not None
     batch = parse(records)
     data = bytearray(records[: batch.size])

@@ -41,6 +41,9 @@ MAX_TIMESTAMP: Final = 2**63 - 1
 
 _CRC_AT: Final = 17
 _ATTRIBUTES_AT: Final = 21
+CHECKED_FROM: Final = _ATTRIBUTES_AT
+"""The position of the first byte that the checksum covers."""
+_write_start: Final = Struct(">qii").pack_into
 
 
 class Batch:
@@ -194,9 +197,7 @@ def check(buffer: Buffer, position: int, batch: Batch) -> bool:
 
 def assign(buffer: bytearray | memoryview, batch: Batch, base_offset: int, leader_epoch: int) -> None:
     """Write the base offset and the leader epoch into the batch at `batch.position`. The checksum does not cover them."""
-    position = batch.position
-    buffer[position : position + 8] = base_offset.to_bytes(8, "big")
-    buffer[position + 12 : position + 16] = leader_epoch.to_bytes(4, "big", signed=True)
+    _write_start(buffer, batch.position, base_offset, batch.size - OVERHEAD, leader_epoch)
     batch.base_offset = base_offset
     batch.leader_epoch = leader_epoch
 

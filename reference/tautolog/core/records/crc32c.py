@@ -5,6 +5,7 @@ It uses the C library of `google-crc32c` if it is installed (extra `fast`), or e
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from tautolog.core.messages._base import Buffer
@@ -43,15 +44,21 @@ try:
 except ImportError:
     FAST: Final = False  # type: ignore[misc]  # one name, decided once at import
 
-if FAST:
-    _value = google_crc32c.value
 
-    def crc32c(data: Buffer) -> int:
-        """The checksum of `data`, as an unsigned 32-bit number.
+def _of_copy(data: Buffer) -> int:
+    """Older versions of the library accept only `bytes`. At 16 KB the copy takes a third of the time of the checksum."""
+    return google_crc32c.value(bytes(data))  # type: ignore[no-any-return]  # untyped library
 
-        The library accepts only `bytes`, so a view is copied first. At 16 KB this takes a third of the time of the checksum.
-        """
-        return _value(bytes(data))  # type: ignore[no-any-return]  # untyped library
 
-else:
-    crc32c = crc32c_by_table
+def _fastest() -> Callable[[Buffer], int]:
+    if not FAST:
+        return crc32c_by_table
+    try:
+        google_crc32c.value(memoryview(bytearray(1)))
+    except TypeError:
+        return _of_copy
+    return google_crc32c.value  # type: ignore[no-any-return]  # untyped library
+
+
+crc32c: Final = _fastest()
+"""Return the checksum of a buffer, as an unsigned 32-bit number."""

@@ -108,18 +108,19 @@ class SaslConnection(SecureConnection):
         self._waiting = self._expiry = self._exchange = None
         super().connection_lost(exc)
 
-    def _request(self, now: Instant, frame: memoryview) -> None:
+    def _request(self, now: Instant, frame: memoryview) -> int:
         key = int.from_bytes(frame[:2])
         if self._deadline_ms is not None:
             self._before_login(now, key, frame)
         elif self._expires_ms is None or (key != SASL_HANDSHAKE and now.monotonic_ms < self._expires_ms):
-            super()._request(now, frame)
+            return super()._request(now, frame)
         elif key == SASL_HANDSHAKE:
             self._loaded = self._policy.current()
             self._begin_login()
             self._choose(*self._open(frame))
         else:
             self.deny(LoginError("the login has expired"))
+        return 1
 
     def _before_login(self, now: Instant, key: int, frame: memoryview) -> None:
         if self._without_header:

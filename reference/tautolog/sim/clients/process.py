@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from itertools import zip_longest
 from typing import Any, Final, cast
 
 from tautolog.core.errors import ErrorCode, InvariantBroken
@@ -41,13 +42,14 @@ class _Connection(asyncio.Protocol):
         self._login: Requests | None = None if login is None else login.requests()
         self._login_api = (0, 0)  # the key and the version of its last request
 
-    def send(self, request: Request) -> None:
-        """Send a request, or keep it until the connection is open."""
+    def send(self, request: Request, *, more: bool) -> None:
+        """Send a request, or keep it until the connection is open. With `more`, it leaves in one segment with the next one."""
         if request.key != PRODUCE or request.body.acks:  # type: ignore[attr-defined]  # a ProduceRequest, by its key
             self._asked[request.token] = (request.key, request.version)
         chunks = encode_request(request.key, request.version, request.token, request.client_id, request.body)
-        if self._ready:
-            self.transport.writelines(chunks)
+        if self._ready and not more:
+            self.transport.writelines(self._unsent + chunks)
+            self._unsent.clear()
         else:
             self._unsent += [bytes(chunk) for chunk in chunks]
 
@@ -180,12 +182,14 @@ class ClientProcess(Process):
 
     def _send(self) -> None:
         outbox = self.node.outbox
-        for effect in outbox:
+        for effect, following in zip_longest(outbox, outbox[1:]):
             if type(effect) is Send:
                 connection = self._connections.get(effect.to)
                 if connection is None:
                     connection = self._connections[effect.to] = _Connection(self, effect.to)
-                connection.send(effect.message)
+                # Produce requests that arrive together are a run for the broker.
+                more = type(following) is Send and following.to == effect.to
+                connection.send(effect.message, more=more and effect.message.key == following.message.key == PRODUCE)
             elif type(effect) is Hangup:
                 connection = self._connections.pop(effect.to, None)
                 if connection is not None:

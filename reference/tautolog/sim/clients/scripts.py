@@ -17,7 +17,8 @@ from tautolog.sim.clients.link import ClientNode, Destination, Outcome
 class Ask(NamedTuple):
     """A request. With a `client_id`, it has a connection of its own, which is closed afterwards.
 
-    With `then`, the script goes on at once, and `then` gets the outcome. Such a request uses a connection on which no other one waits.
+    With `then`, the script goes on at once, and `then` gets the outcome. Such a request uses a connection on which no other one waits,
+    unless it is `pipelined`: all of those share a connection.
     """
 
     to: Destination
@@ -25,6 +26,7 @@ class Ask(NamedTuple):
     version: int
     client_id: str | None = None
     then: Callable[[Outcome], None] | None = None
+    pipelined: bool = False
 
 
 T = TypeVar("T")
@@ -78,7 +80,7 @@ class ScriptClient(ClientNode):
             then(outcome)
 
         self.client_id = self._own_id
-        to = ask.to._replace(lane=f"posted-{lane}")
+        to = ask.to._replace(lane="pipelined" if ask.pipelined else f"posted-{lane}")
         self.call(to, key_of(type(ask.body)), lambda _: ask.body, finish, highest=ask.version)
 
     def _ask(self, ask: Ask) -> None:

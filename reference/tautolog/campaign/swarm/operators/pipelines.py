@@ -16,6 +16,7 @@ from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import delete_records as deleting
 from tautolog.core.messages import offset_for_leader_epoch as epochs
+from tautolog.core.messages._base import Message
 from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
 from tautolog.core.messages.init_producer_id import InitProducerIdRequest
 from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
@@ -142,8 +143,29 @@ class Pipelines(Zombies):
         if stream.happens(200_000):  # the copy meets a batch that is not committed yet
             yield from self.post(broker, body, written)
         slow = yield from self.is_slow(broker, body, written)
+        if len(sequences) > 1:
+            yield from self._write_run(topic, broker, index)
         if stream.happens(600_000 if slow else 100_000):
             yield from self.move(topic, index)
+
+    def _write_run(self, topic: Topic, broker: int, index: int) -> Script[None]:
+        """Pipeline requests, which the broker handles as a run. In its middle are another partition, a repetition and a gap."""
+        identity, first = self._identity, self._sequences[index]
+        sequences = [(index, first + step) for step in (0, 1, 2, 1, 4, 3, 4)]
+        sequences.insert(1, (1 - index, self._sequences[1 - index]))
+        whole = self._request(topic, sequences, identity[1])
+        bodies: list[Message] = [
+            ProduceRequest(None, whole.acks, whole.timeout_ms, [TopicProduceData(self.name, topic.topic_id, [data])])
+            for data in whole.topic_data[0].partition_data
+        ]
+
+        def written(number: int, answer: Any) -> None:
+            partition, sequence = sequences[number]
+            if self._identity == identity and not error_of(answer):
+                self._sequences[partition] = max(self._sequences[partition], sequence + 1)
+
+        yield from self.pipeline(broker, bodies, written)
+        yield 8
 
     def _delete(self, topic: Topic, index: int) -> Script[None]:
         offset = self.stream.pick([-1, max(0, self._end(topic, index) + self.stream.between(-3, 1))])

@@ -159,6 +159,8 @@ class Transactors(Zombies):
                 producer.sequence = max(producer.sequence, sequence + 1)
 
         slow = yield from self.is_slow(leader, body, written, *versions)
+        if sequence % 2:
+            yield from self._produce_run(leader, producer, versions)
         if producer.sequence > sequence:
             yield from self._mark_again(leader, producer)
         if slow and self.stream.below(3):  # the answer of the coordinator may come after the marker
@@ -168,6 +170,20 @@ class Transactors(Zombies):
         elif len(topic.partitions[0].isr) > 1 and self.stream.happens(700_000):
             yield from self._end(broker, producer)
             yield from self._overtake_marker(topic, producer_id)
+
+    def _produce_run(self, leader: int, producer: _Producer, versions: tuple[int, int]) -> Script[None]:
+        """Pipeline requests, with a gap in their middle. They are a run for the broker if their transaction is open."""
+        identity, sequences = producer.identity, [producer.sequence + step for step in (0, 1, 3, 2)]
+        batches = [[PartitionProduceData(0, self.batch(identity, one, transactional=True))] for one in sequences]
+        topics = [[TopicProduceData(self.name, partition_data=data)] for data in batches]
+
+        def written(number: int, answer: Any) -> None:
+            if not error_of(answer) and producer.identity == identity:
+                producer.sequence = max(producer.sequence, sequences[number] + 1)
+
+        bodies = (ProduceRequest(producer.name, -1, 1000, topic) for topic in topics)
+        yield from self.pipeline(leader, list(bodies), written, *versions)
+        yield 8
 
     def _overtake_marker(self, topic: Topic, producer_id: int) -> Script[None]:
         """If the marker is late, it finds another leader."""

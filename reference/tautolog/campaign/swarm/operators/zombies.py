@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from copy import copy
+from functools import partial
 from typing import Any, ClassVar, Final
 
 import attrs
@@ -25,7 +26,9 @@ from tautolog.core.records.batch import parse
 from tautolog.core.records.codecs import Codec, packed
 from tautolog.core.records.record import build
 from tautolog.sim.choices import Stream
-from tautolog.sim.clients.scripts import Script
+from tautolog.sim.clients.link import Destination
+from tautolog.sim.clients.scripts import Ask, Script
+from tautolog.sim.cluster import PORT
 
 _REMEMBERED: Final = 12
 
@@ -128,6 +131,15 @@ class Zombies(Operator):
         """Send a request, and go on. `then` gets its answer or a `Failure`."""
         version = self._remember(broker, body, since, until)
         yield from self.ask(broker, body, version, version, then=then)
+
+    def pipeline(
+        self, broker: int, bodies: list[Message], then: Callable[[int, Any], None], since: int = 0, until: int = 99
+    ) -> Script[None]:
+        """Send requests at once on one connection, and go on. `then` gets the number of each, and its answer or a `Failure`."""
+        version = self._remember(broker, bodies[0], since, until)
+        to = Destination(self.scene.brokers[broker - 1].host, PORT)
+        for number, body in enumerate(bodies):
+            yield Ask(to, body, version, then=partial(then, number), pipelined=True)
 
     def is_slow(
         self, broker: int, body: Message, then: Callable[[Any], None], since: int = 0, until: int = 99

@@ -1,0 +1,64 @@
+"""Decides how many pipelined Produce requests are one *run*, which the broker handles in one step.
+
+A run looks like one request with all their batches (`tautolog.wire.runs`). A few rules are about a request and not about a batch. A
+run ends where such a rule could give another result for it than for its single requests.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from itertools import accumulate
+
+from tautolog.core.api._checked import is_transactional, survey
+from tautolog.core.api._verified import continues_transaction
+from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest
+from tautolog.core.node import CONTROLLERS, Peer, Request
+from tautolog.core.quotas import PRODUCED
+from tautolog.core.services import Services
+
+
+def run_length(broker: Services, peer: Peer, request: Request) -> int:
+    """Return how many requests from the beginning of `request.run` are one step: at least one. This changes nothing."""
+    body = request.body
+    assert isinstance(body, ProduceRequest)
+    if peer.listener == CONTROLLERS:
+        return 1
+    batches = body.topic_data[0].partition_data
+    usable = len(batches)
+    if body.transactional_id is not None:
+        usable = _in_open_transaction(broker, body)
+    elif survey(body)[1]:  # such a batch refuses its whole request
+        usable = [is_transactional(data.records) for data in batches].index(True)
+    if not body.acks:
+        usable = min(usable, _of_one_partition(batches))
+    if usable == len(batches) and not broker.image.quotas:
+        return len(request.run)
+    ends = list(accumulate(request.run))
+    length = bisect_right(ends, usable)
+    room = broker.quotas.room(PRODUCED, peer, request.client_id)
+    if room is not None:  # the request that exceeds the quota is the last one, because the next must wait
+        sizes = accumulate(len(data.records or b"") for data in batches)
+        length = min(length, 1 + bisect_right(ends, bisect_right(list(sizes), room)))
+    if not body.acks:  # a request is appended as a whole, even after a refused batch
+        length = min(length, sum(end == number for number, end in enumerate(ends, 1)))
+    return max(length, 1)
+
+
+def _of_one_partition(batches: list[PartitionProduceData]) -> int:
+    """With `acks=0`, a refused batch ends the connection. Only within a partition is it known before later batches are written."""
+    index = batches[0].index
+    return next((number for number, data in enumerate(batches) if data.index != index), len(batches))
+
+
+def _in_open_transaction(broker: Services, body: ProduceRequest) -> int:
+    """Count the first batches that need no question to the coordinator, whose answer would be for one request."""
+    topic = body.topic_data[0]
+    known = broker.image.by_id.get(topic.topic_id)
+    name = topic.name if known is None else known.name
+    first = None
+    for number, data in enumerate(topic.partition_data):
+        producer = continues_transaction(broker, (name, data.index), data.records)
+        first = first or producer
+        if producer is None or producer != first:
+            return number
+    return len(topic.partition_data)

@@ -1,0 +1,40 @@
+"""Joins the batches that a producer has sent one after the other, so that one write appends them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TypeAlias
+
+from tautolog.core.log.producers import follows
+from tautolog.core.messages._base import Buffer
+from tautolog.core.messages.produce import PartitionProduceData
+from tautolog.core.partition.validation import Checked, InvalidBatch
+from tautolog.core.records.batch import Batch
+
+Following: TypeAlias = Iterable[tuple[PartitionProduceData, Checked | None]]
+"""The next batches of a client for the same partition, each with the result of its checks if it has one."""
+
+
+def join(first: memoryview, batches: list[Batch], following: Following) -> memoryview:
+    """Return the batch in `first` together with the next ones, up to one that a log might refuse or find to be repeated.
+
+    `batches` has the header of the first one. The other headers are added, with their positions in the result.
+    """
+    parts: list[Buffer] = [first]
+    last = batches[0]
+    position = last.size
+    for data, checked in following:
+        if type(checked) is Batch:
+            batch, records = checked, data.records
+        elif type(checked) is tuple and not isinstance(checked, InvalidBatch):
+            batch, records = checked
+        else:
+            break
+        if records is None or len(records) != batch.size or not follows(batch, last):
+            break
+        batch.position = position
+        position += batch.size
+        parts.append(records)
+        batches.append(batch)
+        last = batch
+    return first if len(parts) == 1 else memoryview(bytearray().join(parts))

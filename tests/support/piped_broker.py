@@ -1,0 +1,118 @@
+"""A whole broker behind a real connection, without a socket. A test decides which bytes arrive together.
+
+Syncs take no time. The time of day stands still, and the monotonic clock moves only while the connection waits.
+"""
+
+import asyncio
+import itertools
+from types import SimpleNamespace
+
+from support.stepper import WALL_MS, Counting
+from tautolog.core.broker import Broker
+from tautolog.core.messages import api_keys
+from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.core.node import Contained, Disconnect, Mute, Peer, Reply, Request
+from tautolog.core.ports import Instant
+from tautolog.net.connection import Connection
+from tautolog.net.listener import Limits, Listener
+from tautolog.sim.disk import SimDisk
+from tautolog.sim.stepper import Stepper
+
+ADMIN = Peer(99, "/127.0.0.1", principal="User:admin")
+
+
+class _Transport(asyncio.Transport):
+    def __init__(self):
+        super().__init__({"peername": ("127.0.0.1", 4711)})
+        self.writes = []
+
+    def write(self, data):
+        self.writes.append(bytes(data))
+
+    def is_closing(self):
+        return False
+
+    close = set_write_buffer_limits = pause_reading = resume_reading = lambda *_: None
+
+
+class PipedBroker(Stepper):
+    """`runs` has the number of requests in each step of the connection, and `transport.writes` the answers."""
+
+    meter = None
+
+    def __init__(self, settings=None):
+        disk = SimDisk()
+        self.now_ms = 1000
+        super().__init__(
+            Broker(disk, Counting(), cluster_id="cluster", settings=settings or {}),
+            disk,
+            lambda: Instant(self.now_ms, WALL_MS),
+        )
+        self.now, self.run_length, self.say = self.instant, self.node.run_length, lambda *_: None
+        self.runs, self._turns, self._muted_until_ms = [], [], None
+        self.step(self.node.start)
+        self.settle()
+
+        async def listen():
+            return Listener("PLAINTEXT", self, Limits(), itertools.count(1).__next__)
+
+        listener = asyncio.run(listen())
+        listener.loop = SimpleNamespace(call_soon=self._turns.append)
+        self.transport = _Transport()
+        self.connection = Connection(listener)
+        self.connection.connection_made(self.transport)
+
+    def ask(self, key, version, body):
+        """Send a request as a super user, and return its answer."""
+        answers = []
+        self.step(
+            self.node.receive, ADMIN, Request(key, version, "admin", body, SimpleNamespace(answer=answers.append))
+        )
+        self.settle()
+        while not answers:
+            self._wake()
+        return answers[0]
+
+    def create(self, name, partitions, configs=()):
+        """Create a topic, and return its id."""
+        body = CreateTopicsRequest([CreatableTopic(name, partitions, 1, [], list(configs))], 1000)
+        (topic,) = self.ask(api_keys.CREATE_TOPICS, 7, body).topics
+        assert not topic.error_code, topic
+        return topic.topic_id
+
+    def feed(self, data):
+        """Let these bytes arrive with one read, and serve them."""
+        connection = self.connection
+        while data and not connection.closed:
+            room = connection.get_buffer(-1)
+            size = min(len(room), len(data))
+            room[:size], data = data[:size], data[size:]
+            connection.buffer_updated(size)
+            while not connection.closed and (self._turns or connection._muted or connection._answers.open):
+                if self._turns:
+                    self._turns.pop()()
+                elif connection._muted:
+                    self.now_ms = self._muted_until_ms
+                    connection._unmute()
+                else:
+                    self._wake()
+
+    def _wake(self):
+        self.now_ms = max(self.now_ms, self.node.next_wake())
+        self.step(self.node.wake)
+        self.settle()
+
+    def receive(self, _now, peer, request):
+        self.runs.append(len(request.run) or 1)
+        self.step(self.node.receive, peer, request)
+        self.settle()
+
+    def carry_out(self, effect):
+        if type(effect) is Reply:
+            effect.token.answer(effect.message)
+        elif type(effect) is Mute:
+            self.connection._muted, self._muted_until_ms = True, self.now_ms + effect.milliseconds
+        elif type(effect) is Disconnect:
+            self.connection.refuse("")
+        elif type(effect) is Contained:
+            raise effect.error
