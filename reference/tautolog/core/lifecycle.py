@@ -27,7 +27,7 @@ from tautolog.core.messages.broker_registration import (
     Feature,
     Listener,
 )
-from tautolog.core.metadata import cordons, data_version
+from tautolog.core.metadata import cordons, data_version, displaced
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import METADATA_FOLDER, Answer, Outcome, Ready
 from tautolog.core.ports import StorageError
@@ -75,6 +75,7 @@ class Lifecycle:
         self._directory_id = directory_id
         self._listeners = listeners
         self._features = [*features, Feature(data_version.FEATURE, data_version.FIRST, data_version.CURRENT)]
+        self._features.append(Feature(displaced.FEATURE, 1, 1))
         if cordons.entries(config.text(cordons.CONFIG) or ""):
             self._features.append(Feature(cordons.FEATURE, 1, 1))
         self._kept_data = kept_data

@@ -17,6 +17,7 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.brokers import Brokers
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
+from tautolog.core.controller.spreading import Spreading
 from tautolog.core.errors import ErrorCode, InvariantBroken, NodeRefused, ProtocolError
 from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.lifecycle import Lifecycle
@@ -120,6 +121,7 @@ class Services(Runtime):
         self.controller = Controller(self, self.quorum, self.metadata, config)
         self.brokers = Brokers(self.controller)
         self.partitions = Partitions(self.controller, self.brokers)
+        self.spreading = Spreading(self.controller, self.partitions)
         self.channel = ControllerChannel(self, self.quorum, self.metadata, local)
         for_clients = listeners or [Listener(CLIENTS, *endpoint, 0)]
         self.lifecycle = Lifecycle(
@@ -299,10 +301,12 @@ class Services(Runtime):
         self.controller.lead()
         self.brokers.lead()
         self.partitions.lead()
+        self.spreading.lead()
         self.channel.lead()
 
     def step_down(self) -> None:
         """Stop being the active controller."""
+        self.spreading.step_down()
         self.partitions.step_down()
         self.brokers.step_down()
         self.controller.step_down()

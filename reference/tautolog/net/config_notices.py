@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from tautolog.core.configs import definitions, support
 from tautolog.core.configs.definitions import Resource, Source, base_name
-from tautolog.core.metadata import names
+from tautolog.core.metadata import displaced, names
 
 if TYPE_CHECKING:
     from tautolog.core.configs.broker import BrokerConfig
@@ -51,7 +51,7 @@ class Notices:
         self._metadata.subscribe(self._changed)
 
     def _changed(self, changes: Changes) -> None:
-        resources = dict(changes.configs)
+        resources = {key: None for key in changes.configs if key[0] != displaced.RESOURCE}
         if not self._started:
             self._started = True
             resources |= {(Resource.TOPIC, name): None for name in self._metadata.image.topics}

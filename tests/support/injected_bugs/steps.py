@@ -8,6 +8,7 @@ from tautolog.core.controller import creation, elections
 from tautolog.core.controller.brokers import Brokers
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
+from tautolog.core.controller.spreading import Spreading
 from tautolog.core.groups.classic.membership import Membership
 from tautolog.core.groups.classic.rebalances import Rebalances
 from tautolog.core.groups.coordinator import GroupCoordinator
@@ -417,6 +418,9 @@ MORE = {
     ),
     "aborted_offsets_count": Edit(
         OpenOffsets.end, "if not committed:", "if False:", "1 copying", "OffsetFetch gets offset"
+    ),
+    "own_move_has_no_throttle": Edit(
+        Spreading._start_moves, "moving=True", "moving=False", "3 spreading", "the move has no throttle"
     ),
     "fetch_ignores_its_limit": Edit(
         Fetches._read, "min(request.partition_max_bytes, left)", "1 << 20", "1 reader", "but has room for"

@@ -8,6 +8,7 @@
   and the other brokers know it.
 * A repeated registration changes nothing, and a second process with the id of a live broker is refused.
 * A new partition has different replicas on as many racks as possible, and those on live brokers are in sync.
+* A cordoned broker gets no replica.
 * A reassignment gets its replicas, and ends exactly when the new ones are in sync.
 * A change of `min.insync.replicas` ends the eligibility of replicas that are not in sync.
 """
@@ -29,6 +30,7 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.alter_partition import AlterPartitionRequest
 from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest
 from tautolog.core.messages.broker_registration import BrokerRegistrationRequest
+from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.image import Image, Partition, Topic
 from tautolog.core.metadata.records import (
     NO_LEADER,
@@ -381,11 +383,15 @@ def _allocate(node: Node, allocate: Callable[[int, int], Any], node_id: int, epo
 
 
 def _place(node: Node, place: Callable[[Any], Any], topic: Any) -> Any:
-    """Replicas go to live brokers, and to different racks, as long as there are some."""
+    """Replicas go to live brokers without a cordon, and to different racks, as long as there are some."""
     image, records = node.broker.controller.image, place(topic)
-    live = {one.node_id: one.rack for one in image.brokers.values() if _is_active(image, one.node_id)}
-    for record in () if topic.assignments else records:
-        if isinstance(record, PartitionRecord):
+    free = [one for one in image.brokers.values() if not is_cordoned(image, one.node_id)]
+    live = {one.node_id: one.rack for one in free if _is_active(image, one.node_id)}
+    for record in records:
+        if isinstance(record, PartitionRecord) and any(is_cordoned(image, one) for one in record.replicas):
+            text = f"{topic.name}-{record.partition_id} is placed on {record.replicas}, with a cordoned broker"
+            node.fail(text, Guarantee.ADMIN_CHANGES)
+        if isinstance(record, PartitionRecord) and not topic.assignments:
             racks, count = [live[one] for one in record.replicas if one in live], len(record.replicas)
             if len(racks) < min(count, len(live)) or len(set(racks)) < min(count, len(set(live.values()))):
                 text = f"{topic.name}-{record.partition_id} is placed on {record.replicas}"
@@ -416,8 +422,12 @@ def _reassign(node: Node, reassign: Callable[..., Any], targets: Any, **options:
     states = {(topic, index): topic.partitions[index] for topic, index in targets}
     originals = {key: [one for one in state.replicas if one not in state.adding] for key, state in states.items()}
     factors = {key: len(state.replicas) - len(state.removing) for key, state in states.items()}
+    present = {key: state.replicas for key, state in states.items()}
     refusals = reassign(targets, **options)
     for (topic, index), state in states.items():
+        added = set(state.replicas) - set(present[topic, index])
+        if any(is_cordoned(node.broker.controller.image, one) for one in added):
+            node.fail(f"{topic.name}-{index} moves to a cordoned broker: {_described(state)}", Guarantee.ADMIN_CHANGES)
         original = originals[topic, index]
         wanted = list(targets[topic, index] or original)
         goal = [one for one in state.replicas if one not in state.removing]

@@ -15,6 +15,7 @@ import attrs
 
 from tautolog.campaign.checks.observer import Due, Node, Observer, Replica, Rule, around
 from tautolog.core.messages.fetch import FetchableTopicResponse, FetchPartition, FetchTopic, PartitionData
+from tautolog.core.metadata import displaced
 from tautolog.core.node import Failure, Outcome, Report
 from tautolog.core.partition.fetcher import RETRY_MS, Fetcher
 from tautolog.core.partition.followers import FollowerSession
@@ -136,7 +137,7 @@ class FollowerFetches(Rule):
             events = self._events[node, leader_id]
             if leader_id != node.node_id and leader_id in brokers and node.node_id in brokers and not events % 2:
                 yield f"no fetch goes to the leader {leader_id} after fetch {events // 2}", RETRY_MS
-        has_rate = node.broker.config.text(FOLLOWER_RATE) != str(UNLIMITED)
+        has_rate = node.broker.config.text(FOLLOWER_RATE) != str(UNLIMITED) or displaced.has_moves(node.broker.image)
         for replica in node.replicas.values():
             if _is_held(node, replica.partition) and (not has_rate or node.node_id in replica.partition.isr):
                 yield f"{replica.name} waits for a throttle that does not apply to it", LOOK_AGAIN_MS

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from tautolog.campaign.checks.observer import Node, Observer, Rule, around
 from tautolog.core.configs.definitions import Resource
+from tautolog.core.metadata import displaced
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.metadata.records import MetadataRecord, RemoveTopicRecord, TopicRecord
@@ -63,7 +64,7 @@ def _untold(old: _Known, new: _Known, changes: Changes) -> Iterator[str]:
     for (kind, name), values in new.configs.items():
         told = (kind, name) in changes.configs or (whole and kind == Resource.TOPIC)
         if old.configs.get((kind, name), {}) != values and not told:
-            yield f"the new configs of {Resource(kind).name.lower()} {name!r}"
+            yield f"the new configs of {'the notes' if kind == displaced.RESOURCE else Resource(kind).name.lower()} {name!r}"
     for node_id, state in new.brokers.items():
         if old.brokers.get(node_id) != state and node_id not in changes.brokers:
             yield f"the change of broker {node_id}"

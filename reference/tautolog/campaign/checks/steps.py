@@ -27,12 +27,14 @@ from tautolog.campaign.checks.reads import Fetches, Lookups, ShareFetches
 from tautolog.campaign.checks.rebalances import ClassicRebalances, HandOvers, Reconciliation
 from tautolog.campaign.checks.refusals import Refusals
 from tautolog.campaign.checks.replication import Replication
+from tautolog.campaign.checks.spreading import OwnMoves
 from tautolog.campaign.checks.terms import LeaderEpochs, Proposals
 from tautolog.campaign.checks.transactions import Transactions
 from tautolog.campaign.swarm.features import Mix
 
 RULES: Final = (
     Decisions,  # it notes the unclean elections
+    OwnMoves,
     Replication,  # the others use the committed records that it collects
     LeaderEpochs,
     Proposals,

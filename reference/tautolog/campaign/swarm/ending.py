@@ -2,7 +2,9 @@
 
 1. The faults end, except the lasting ones. The rest of the cluster must take writes and finish its work, as in the liveness mode of
    TigerBeetle's simulator. Replication throttles are removed, because a replica may never catch up under one.
-2. The brokers return. Dead clients stay dead, so only timeouts can end their sessions and transactions.
+   Cordons are removed, because an internal topic may need each broker.
+2. The brokers return. Dead clients stay dead, so only timeouts can end their sessions and transactions. The controller
+   moves the partitions that it has placed without a broker.
 3. The clients end without a word, and all brokers start again. So each state is loaded from a disk.
 4. Each replica leads in turn, takes a write, and is read from its beginning. So each broker is each coordinator, too.
 """
@@ -36,6 +38,7 @@ from tautolog.core.messages.alter_partition_reassignments import (
     ReassignableTopic,
 )
 from tautolog.core.messages.elect_leaders import ElectLeadersRequest
+from tautolog.core.metadata import cordons, displaced
 from tautolog.core.metadata.image import Partition
 from tautolog.core.partition.throttles import RATES
 from tautolog.core.topic_partition import TopicPartition
@@ -91,7 +94,7 @@ class SwarmEnding(Ending):
         self._prober = self._start("last-producer", Producer, _Prober, **timeouts)
         self._admin = self._start("last-admin", Admin, Application, **timeouts)
         self._stream = self.world.choices.stream("workload/ending")
-        self._unthrottle_ns = 0
+        self._ask_again_ns = 0
 
     def _start(
         self, name: str, kind: Callable[..., Any], application: Callable[..., Any], **options: Any
@@ -121,18 +124,22 @@ class SwarmEnding(Ending):
         """Wait until nothing is open. A condition is asked only when those before it hold."""
 
         def waiting() -> list[str]:
-            self._remove_throttles()
+            self._remove_obstacles()
             return next(filter(None, (condition() for condition in conditions)), [])
 
         if not self._wait(waiting):
             raise _Unfinished(waiting())
 
-    def _remove_throttles(self) -> None:
-        """Ask during each wait, because a request may get lost, and one that sets a rate may arrive late."""
-        defaults = (broker.image.configs.get((Resource.BROKER, ""), {}) for broker in self._brokers())
-        if self.world.now_ns >= self._unthrottle_ns and any(name in one for one in defaults for name in RATES):
-            self._unthrottle_ns = self.world.now_ns + _ASK_AGAIN_MS * MILLISECOND
-            self._admin.act(self._admin.node.client.alter_config, "", dict.fromkeys(RATES), Resource.BROKER)
+    def _remove_obstacles(self) -> None:
+        """Remove throttles and cordons. Ask during each wait, because a request may get lost, and one that sets them may be late."""
+        if self.world.now_ns < self._ask_again_ns:
+            return
+        obstacles = {"": RATES, **{str(node_id): [cordons.CONFIG] for node_id in range(1, self._mix.brokers + 1)}}
+        for resource, names in obstacles.items():
+            stored = (broker.image.configs.get((Resource.BROKER, resource), {}) for broker in self._brokers())
+            if any(name in one for one in stored for name in names):
+                self._ask_again_ns = self.world.now_ns + _ASK_AGAIN_MS * MILLISECOND
+                self._admin.act(self._admin.node.client.alter_config, resource, dict.fromkeys(names), Resource.BROKER)
 
     # the steps
 
@@ -151,6 +158,8 @@ class SwarmEnding(Ending):
         self.nemesis.heal()
         self._gone = set()
         self._clients_finish()
+        if Feature.SPREADING in self._mix:  # sometimes the brokers start again in the middle of the moves
+            self._until(partial(self._has_spread, early=self.world.choices.stream("workload/spread").happens(400_000)))
 
     def _clients_finish(self) -> None:
         self._until(self._senders_rest, self._cluster_rests, self._copiers_rest, self._know_ends, self._groups_rest)
@@ -291,6 +300,13 @@ class SwarmEnding(Ending):
                 ends = f"high watermark {leader.high_watermark}, end {leader.log_end_offset}"
                 waiting.append(f"{name}: last stable offset {leader.last_stable_offset}, {ends}")
         return waiting
+
+    def _has_spread(self, *, early: bool) -> list[str]:
+        """Whether the controller has moved all displaced partitions. If it is `early`, the begin of a move is enough."""
+        image = max(self._brokers(), key=lambda broker: broker.metadata.end_offset).image
+        if early and displaced.has_moves(image):
+            return []
+        return [f"the controller still has the note {note}" for note in displaced.notes(image)] or self._cluster_rests()
 
     def _know_ends(self) -> list[str]:
         """Take the end offsets from the leaders of a cluster that rests."""

@@ -38,6 +38,8 @@ class Feature(StrEnum):
     RETENTION = "retention"
     """A topic loses its old records, by time, by size and by DeleteRecords."""
     REASSIGNMENT = "reassignment"
+    SPREADING = "spreading"
+    """Topics are created while a broker is away, the controller moves their replicas back, and brokers are cordoned."""
     ADMIN = "admin"
     """Operators send admin requests."""
     LOGINS = "logins"
@@ -74,6 +76,7 @@ _PER_MILLION: Final = {
     Feature.COMPACTION: 450_000,
     Feature.RETENTION: 350_000,
     Feature.REASSIGNMENT: 250_000,
+    Feature.SPREADING: 200_000,
     Feature.ADMIN: 400_000,
     Feature.LOGINS: 150_000,
     Feature.QUOTAS: 80_000,
@@ -138,13 +141,13 @@ _ODDS: Final = {
         (3, 3, 3, 3, 4),
         {
             Feature.RETENTION: 35, Feature.REASSIGNMENT: 30, Feature.LATE_SYNCS: 45, Feature.TRANSACTIONS: 25,
-            Feature.SMALL_LIMITS: 25, Feature.LIVENESS: 25,
+            Feature.SMALL_LIMITS: 25, Feature.LIVENESS: 25, Feature.SPREADING: 20,
         },
     ),
     Focus.MOVES: _Odds((3,), {Feature.LATE_SYNCS: 35, Feature.SMALL_LIMITS: 25, Feature.RACKS: 15}, rarer=20),
     Focus.QUORUM: _Odds(
         (3, 3, 3, 4, 5, 2),
-        {Feature.ADMIN: 75, Feature.REASSIGNMENT: 40, Feature.SMALL_LIMITS: 40, Feature.LIVENESS: 25},
+        {Feature.ADMIN: 75, Feature.REASSIGNMENT: 40, Feature.SMALL_LIMITS: 40, Feature.LIVENESS: 25, Feature.SPREADING: 25},
         rarer=10,
     ),
     Focus.ADMIN: _Odds(
@@ -217,7 +220,7 @@ def draw_mix(
         features = [one for one in Feature if choices.stream(f"mix/{one}").happens(per_million[one])]
     chosen = set(features)
     if brokers == 1:
-        chosen.discard(Feature.REASSIGNMENT)
+        chosen -= {Feature.REASSIGNMENT, Feature.SPREADING}
     if brokers < 3:
         chosen.discard(Feature.LATE_SYNCS)
     if Feature.COPYING in chosen:  # a copier whose offsets have expired copies all records again

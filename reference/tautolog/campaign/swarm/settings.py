@@ -15,6 +15,7 @@ from tautolog.campaign import sharing
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.operators import logins
 from tautolog.core import api
+from tautolog.core.metadata import displaced
 from tautolog.core.partition.fetches import BY_RACK
 from tautolog.core.share.states import RETRY_MS
 from tautolog.sim.choices import Choices
@@ -61,6 +62,10 @@ def broker_settings(choices: Choices, mix: Mix) -> dict[str, str]:
             "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin"
         ]
         values["auto.create.topics.enable"] = ["false", "true"]
+    if Feature.SPREADING in mix:
+        values["leader.imbalance.check.interval.seconds"] = [1]
+        values[displaced.RATE] = [10_485_760, 2000, 300]
+        values[displaced.MAX_MOVES] = [4, 1]
     if Feature.RACKS in mix:
         values["replica.selector.class"] = [BY_RACK]
     if Feature.LOGINS in mix:

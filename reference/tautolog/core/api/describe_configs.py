@@ -2,7 +2,8 @@
 
 The answer has all configs of Kafka 4.4, with their source. The values of passwords are not shown. `docs/reference/configs.md` says which configs
 have an effect. A request that names `allow.everyone.if.no.acl.found` gets its value, which Kafka hides. The rates of replication
-throttles are listed only while they are set. A request that names `tautolog.problems` gets the problems of the broker, as JSON.
+throttles and the configs `auto.replica.rebalance.*` are listed only while they are set.
+A request that names `tautolog.problems` gets the problems of the broker, as JSON.
 """
 
 from __future__ import annotations
@@ -25,12 +26,13 @@ from tautolog.core.messages.describe_configs import (
     DescribeConfigsResult,
     DescribeConfigsSynonym,
 )
-from tautolog.core.metadata import names
+from tautolog.core.metadata import displaced, names
 from tautolog.core.node import Peer, Request
 from tautolog.core.partition.throttles import RATES
 from tautolog.core.services import Services
 
 _Result = DescribeConfigsResourceResult
+_LISTED_WHILE_SET = *RATES, displaced.ENABLE, displaced.RATE, displaced.MAX_MOVES
 _OPEN_TO_ALL = "allow.everyone.if.no.acl.found"
 """`tautolog tenant add` must know it, because tenants are separate only if it is false."""
 
@@ -112,11 +114,13 @@ def _topic(broker: Services, name: str) -> Iterable[_Result] | Refusal:
 def _broker(broker: Services, wanted: Collection[str]) -> Iterable[_Result]:
     config = broker.config
     known = definitions.broker()
-    rates = [name for name in RATES if effective.broker_synonyms(config, name)[0].source is not Source.DEFAULT]
+    given = [
+        name for name in _LISTED_WHILE_SET if effective.broker_synonyms(config, name)[0].source is not Source.DEFAULT
+    ]
     entries = [
         _entry(d, config.text(name), effective.broker_synonyms(config, name), "brokerconfigs")
         for name, d in known.items()
-        if not d.internal or name in rates or (name == _OPEN_TO_ALL and name in wanted)
+        if not d.internal or name in given or (name == _OPEN_TO_ALL and name in wanted)
     ]
     unknown = dict.fromkeys(name for _, layer in config.all_layers() for name in layer if name not in known)
     entries += (_unlisted(config.text(name), effective.broker_synonyms(config, name), name) for name in unknown)

@@ -406,6 +406,9 @@ sasl.oauthbearer.allow.unverified.issuer|works|boolean|false||medium
 sasl.oauthbearer.expected.issuer|works|string|~||high
 leader.replication.throttled.rate|works|long|9223372036854775807|0..|medium|cluster|internal
 follower.replication.throttled.rate|works|long|9223372036854775807|0..|medium|cluster|internal
+auto.replica.rebalance.enable|works|boolean|true||medium|cluster|internal
+auto.replica.rebalance.rate|works|long|10485760|1..|medium|cluster|internal
+auto.replica.rebalance.max.moves|works|int|4|1..1000|low|cluster|internal
 ssl.key.location|works|string|~||medium|broker|internal
 allow.anonymous.listeners|works|list|||medium|static|internal
 first.user.name|works|string|~||medium|static|internal

@@ -11,7 +11,7 @@ controller.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
@@ -24,7 +24,7 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.create_partitions import CreatePartitionsTopic
 from tautolog.core.messages.create_topics import CreatableTopic
-from tautolog.core.metadata import features
+from tautolog.core.metadata import displaced, features
 from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.data_version import too_old
 from tautolog.core.metadata.image import Image, Topic
@@ -236,7 +236,14 @@ class Controller:
             outcomes.append(outcome)
         records = [record for outcome in outcomes if not isinstance(outcome, Refusal) for record in outcome]
         refusal = self._check_count(records) if validate_only else self.write(records, values)
+        if refusal is None and not validate_only:
+            chosen = (own for topic, own in zip(topics, outcomes, strict=True) if not topic.assignments)
+            self._note_displaced(record for own in chosen if not isinstance(own, Refusal) for record in own)
         return outcomes if refusal is None else [o if isinstance(o, Refusal) else refusal for o in outcomes]
+
+    def _note_displaced(self, placed: Iterable[MetadataRecord]) -> None:
+        """If this write fails, the partitions only stay where they are. So it is not part of the batch, which may be full."""
+        self.write_in_batches(displaced.noted(self.image, self.config, placed))
 
     def delete_topics(self, topics: Sequence[Topic]) -> Refusal | None:
         """Delete all these topics or none."""
@@ -250,6 +257,7 @@ class Controller:
             return [creation.TOO_MANY_RECORDS for _ in wishes]
         outcomes: list[Refusal | None] = []
         records: list[MetadataRecord] = []
+        chosen: list[MetadataRecord] = []
         allowed = creation.MAX_PARTITIONS
         for wish in wishes:
             added = creation.more_partitions(self.image, wish, allowed, self.runtime.chance)
@@ -258,8 +266,11 @@ class Controller:
             else:
                 outcomes.append(None)
                 records += added
+                chosen += added if wish.assignments is None else ()
                 allowed -= len(added)
         refusal = self._check_count(records) if validate_only else self.write(records)
+        if refusal is None and not validate_only:
+            self._note_displaced(chosen)
         return outcomes if refusal is None else [outcome or refusal for outcome in outcomes]
 
     def _check_count(self, records: Sequence[MetadataRecord]) -> Refusal | None:

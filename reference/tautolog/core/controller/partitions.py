@@ -32,8 +32,9 @@ from tautolog.core.messages.alter_partition import (
     AlterPartitionResponseTopicData,
     BrokerState,
 )
+from tautolog.core.metadata import displaced
 from tautolog.core.metadata.image import Partition, Topic
-from tautolog.core.metadata.records import NO_LEADER, PartitionChangeRecord
+from tautolog.core.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord
 from tautolog.core.protections import Protection
 from tautolog.core.situations import Situation
 from tautolog.core.timers import Timer
@@ -65,6 +66,8 @@ class Partitions:
         self._controller = controller
         self._brokers = brokers
         self._rebalance: Timer | None = None
+        self.assigned_ms: int | None = None
+        """When this node has last accepted a reassignment of an operator."""
 
     def lead(self) -> None:
         """Start the periodic election of preferred leaders."""
@@ -94,12 +97,14 @@ class Partitions:
         if self._controller.write(changes) is None and len(changes) == AT_ONCE:
             self._balance_after(NEXT_MS)
 
-    def _write(self, decisions: Mapping[TopicAndIndex, _Decision]) -> dict[TopicAndIndex, Refusal | None]:
-        """Write all changes, and return for each partition why it was not changed."""
+    def _write(
+        self, decisions: Mapping[TopicAndIndex, _Decision], first: Sequence[MetadataRecord] = ()
+    ) -> dict[TopicAndIndex, Refusal | None]:
+        """Write the `first` records and all changes, and return for each partition why it was not changed."""
         changes = [one for one in decisions.values() if isinstance(one, PartitionChangeRecord)]
-        failure = self._controller.write_in_batches(changes)
+        failure = self._controller.write_in_batches([*first, *changes])
         return {
-            partition: failure if isinstance(one, PartitionChangeRecord) else one
+            partition: failure if isinstance(one, PartitionChangeRecord) or (first and one is None) else one
             for partition, one in decisions.items()
         }
 
@@ -198,16 +203,23 @@ class Partitions:
     # reassignment
 
     def reassign(
-        self, targets: Mapping[TopicAndIndex, Sequence[int] | None], *, resize: bool
+        self, targets: Mapping[TopicAndIndex, Sequence[int] | None], *, resize: bool, by_operator: bool = True
     ) -> dict[TopicAndIndex, Refusal | None]:
         """Start to move partitions to other replicas. None cancels a move. Without `resize`, their number must stay."""
         rules = cache(self._brokers.rules)
-        return self._write(
-            {
-                partition: self._reassign(*partition, target, rules(partition[0]), resize=resize)
-                for partition, target in targets.items()
-            }
-        )
+        decisions = {
+            partition: self._reassign(*partition, target, rules(partition[0]), resize=resize)
+            for partition, target in targets.items()
+        }
+        assigned = {
+            (topic.topic_id, index): _left(topic.partitions[index], target)
+            for (topic, index), target in targets.items()
+            if by_operator and not isinstance(decisions[topic, index], Refusal)
+        }
+        if not assigned:
+            return self._write(decisions)
+        self.assigned_ms = self._controller.runtime.now.monotonic_ms
+        return self._write(decisions, displaced.overruled(self._controller.image, assigned))
 
     def _reassign(
         self, topic: Topic, index: int, target: Sequence[int] | None, rules: Rules, *, resize: bool
@@ -237,6 +249,11 @@ class Partitions:
             for index, partition in enumerate(topic.partitions):
                 if partition.adding or partition.removing:
                     yield topic, index, partition
+
+
+def _left(partition: Partition, target: Sequence[int] | None) -> list[int]:
+    """The brokers that a reassignment takes the partition from, or does not let it reach."""
+    return [] if target is None else [node for node in partition.replicas if node not in target]
 
 
 def _accepted(

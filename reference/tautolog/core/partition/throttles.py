@@ -2,6 +2,9 @@
 
 A throttle has a rate on the broker, and a list of replicas on each topic. All bytes of the listed replicas count, but only a replica that
 is not in sync has to wait. Bytes count after they have passed, so a batch of any size gets through, and the next one waits for longer.
+
+A follower also throttles the replicas that the controller adds by itself (`core/metadata/displaced.py`). They need no list, and have a
+rate of their own while the broker has none.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import BadValue, trim
+from tautolog.core.metadata import displaced
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime import Runtime
@@ -42,6 +46,7 @@ class Throttle:
         self._replicas_name = replicas
         self._node_id = node_id
         self._rate = UNLIMITED
+        self._has_own_rate = False
         self._used_until_ms = 0.0
 
     @property
@@ -51,13 +56,20 @@ class Throttle:
             rate = max(self._config.get_int(self._rate_name), 1)
         except BadValue:  # an older release has stored any text
             rate = UNLIMITED
+        self._has_own_rate = rate != UNLIMITED
+        if rate == UNLIMITED and self._rate_name == FOLLOWER_RATE and displaced.has_moves(self._metadata.image):
+            rate = self._config.get_int(displaced.RATE)
         if rate != self._rate:
             self._rate, self._used_until_ms = rate, self._runtime.now.monotonic_ms - PORTION_MS
         return rate != UNLIMITED
 
     def covers(self, partition: Partition) -> bool:
         """Whether the bytes of this partition count."""
-        return self.active and is_listed(self._metadata, self._replicas_name, partition, self._node_id)
+        if not self.active:
+            return False
+        if not self._has_own_rate:
+            return displaced.is_arriving(self._metadata.image, partition.topic_id, partition.index, self._node_id)
+        return is_listed(self._metadata, self._replicas_name, partition, self._node_id)
 
     def wait_ms(self) -> int:
         """Return how long a replica that is not in sync waits before it asks again. 0 means that it may copy."""
@@ -87,6 +99,10 @@ class Throttle:
 
 def is_listed(metadata: Metadata, name: str, partition: Partition, node_id: int) -> bool:
     """Whether the topic's list with this name has the replica of this partition on this broker."""
+    if name == FOLLOWER_REPLICAS and displaced.is_arriving(
+        metadata.image, partition.topic_id, partition.index, node_id
+    ):
+        return True
     topic = metadata.image.by_id.get(partition.topic_id)
     text = None if topic is None else topic.configs.get(name)
     if not text:

@@ -37,6 +37,11 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
     "allow.everyone.if.no.acl.found": "unit/core/api/test_permissions.py::test_everyone_may_use_only_resources_without_any_acl",
     "authorizer.class.name": "interop/net/test_permissions_and_quotas.py::test_produce_names_the_missing_permission",
     "auto.create.topics.enable": "unit/core/api/test_metadata.py::test_auto_creation_can_be_disabled",
+    "auto.replica.rebalance.enable": "unit/core/controller/test_spreading.py::test_nothing_moves_if_it_is_switched_off",
+    **dict.fromkeys(
+        ("auto.replica.rebalance.rate", "auto.replica.rebalance.max.moves"),
+        "unit/core/controller/test_spreading.py::test_moves_are_few_and_throttled_and_survive_the_controller",
+    ),
     "broker.rack": "unit/core/api/test_metadata.py::test_metadata_contains_the_rack",
     "connections.max.idle.ms": "interop/net/security/test_listener_configs.py::test_idle_connection_is_closed",
     "controller.quorum.auto.join.enable": "properties/core/quorum/test_new_disks.py::test_new_controller_joins_by_itself_only_if_it_may",

@@ -219,6 +219,8 @@ def _of_controller(broker: Services) -> Iterator[str]:
             yield f"the active controller has no timer that fences broker {node_id}"
     if broker.config.get_bool("auto.leader.rebalance.enable") and not _is_set(broker.partitions._rebalance):
         yield "the active controller has no timer that elects the preferred leaders"
+    if not _is_set(broker.spreading._timer):
+        yield "the active controller has no timer that moves displaced partitions"
 
 
 def _of_periodic_work(broker: Services) -> Iterator[str]:

@@ -21,6 +21,7 @@ from tautolog.campaign.swarm.operators.pipelines import Pipelines
 from tautolog.campaign.swarm.operators.records import Records
 from tautolog.campaign.swarm.operators.rivals import OtherRival, Rival
 from tautolog.campaign.swarm.operators.sharers import Sharers
+from tautolog.campaign.swarm.operators.spreading import Spreading
 from tautolog.campaign.swarm.operators.stragglers import Stragglers
 from tautolog.campaign.swarm.operators.topics import Topics
 from tautolog.campaign.swarm.operators.transactions import Transactions
@@ -52,6 +53,7 @@ KINDS: Final[tuple[tuple[type[Operator], Feature, int, int], ...]] = (
     (Stragglers, Feature.ADMIN, 150_000, 12),
     (Rival, Feature.ADMIN, 120_000, 60),
     (OtherRival, Feature.ADMIN, 0, 60),
+    (Spreading, Feature.SPREADING, 1_000_000, 50),
     (security.Acls, Feature.LOGINS, 500_000, 10),
     (security.Users, Feature.LOGINS, 300_000, 8),
     (security.Quotas, Feature.QUOTAS, 700_000, 8),
@@ -64,6 +66,7 @@ _OF_QUORUM: Final[Mapping[type[Operator], int]] = {
     Rival: 400_000,
     Configs: 300_000,
     Tuning: 300_000,
+    Spreading: 1_000_000,
 }
 """The operators of a seed with the focus on the quorum. They keep the metadata log busy, so that a node that is away misses something."""
 

@@ -1,0 +1,199 @@
+"""Gives a broker that has returned its share of the partitions that were placed without it (`core/metadata/displaced.py`).
+
+The controller looks each `leader.imbalance.check.interval.seconds`. A broker gets replicas only if it has served since the look before,
+so nothing moves to a broker that restarts again and again. No move begins while an operator moves partitions, or while a running
+broker catches up. A few partitions move at a time, and their new replicas are throttled (`core/partition/throttles.py`).
+
+Each move makes the racks of its partition more even, or else the replicas of the brokers, or else their preferred leaders. It never
+makes an earlier one of these worse, so the moves come to an end.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from tautolog.core.controller.controller import Controller
+from tautolog.core.controller.partitions import Partitions, TopicAndIndex
+from tautolog.core.metadata import displaced
+from tautolog.core.metadata.cordons import is_cordoned
+from tautolog.core.metadata.image import Image, Partition
+from tautolog.core.timers import Timer
+
+NEXT_MS: Final = 1000
+"""The time between two looks while there is work."""
+REORDERS_AT_ONCE: Final = 100
+"""The most partitions that get another preferred leader in one look. This copies nothing."""
+
+
+class Spreading:
+    """The moves that the active controller makes without a request."""
+
+    def __init__(self, controller: Controller, partitions: Partitions) -> None:
+        self._controller = controller
+        self._partitions = partitions
+        self._timer: Timer | None = None
+        self._serving_since_ms: dict[tuple[int, int], int] = {}
+        """For the id and the epoch of each broker that could take replicas in the last look."""
+
+    def lead(self) -> None:
+        """Start to look."""
+        self._serving_since_ms = {}
+        self._look_after(NEXT_MS if displaced.has_moves(self._controller.image) else self._interval_ms)
+
+    def step_down(self) -> None:
+        """Stop looking, because this node is no longer the controller."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    @property
+    def _interval_ms(self) -> int:
+        return 1000 * self._controller.config.get_int("leader.imbalance.check.interval.seconds")
+
+    def _look_after(self, delay_ms: int) -> None:
+        self.step_down()
+        self._timer = self._controller.runtime.after(delay_ms, self._look)
+
+    def _look(self) -> None:
+        self._look_after(self._interval_ms)
+        steady = self._steady_brokers()
+        if self._follow_moves() or self._start_moves(steady):
+            self._look_after(NEXT_MS)
+
+    def _steady_brokers(self) -> list[int]:
+        """The brokers that could take replicas for a whole interval, in which no operator has moved a partition."""
+        image, now_ms = self._controller.image, self._controller.runtime.now.monotonic_ms
+        takers = [(one.node_id, one.epoch) for one in image.brokers.values() if _can_take(image, one.node_id)]
+        self._serving_since_ms = {one: self._serving_since_ms.get(one, now_ms) for one in takers}
+        begin_ms = now_ms - self._interval_ms
+        # A command of an operator moves partitions in batches, and its plan must stay true between them.
+        if self._partitions.assigned_ms is not None and self._partitions.assigned_ms > begin_ms:
+            return []
+        return [node_id for (node_id, _), since_ms in self._serving_since_ms.items() if since_ms <= begin_ms]
+
+    def _follow_moves(self) -> bool:
+        """Cancel the moves that must not or cannot end, and forget those that have ended. Return whether any is left."""
+        controller = self._controller
+        image, enabled = controller.image, displaced.is_enabled(controller.image, controller.config)
+        running = {
+            (topic_id, index): image.by_id[topic_id].partitions[index]
+            for topic_id, index in displaced.moves(image)
+            if topic_id in image.by_id and image.by_id[topic_id].partitions[index].adding
+        }
+        cancelled: dict[TopicAndIndex, Sequence[int] | None] = {
+            (image.by_id[topic_id], index): None
+            for (topic_id, index), state in running.items()
+            if not enabled or not all(_can_take(image, node_id) for node_id in state.adding)
+        }
+        if cancelled:
+            self._partitions.reassign(cancelled, resize=False, by_operator=False)
+        ended = [one for one in displaced.moves(image) if one not in running or not running[one].adding]
+        controller.write_in_batches([displaced.move_record(*one, moving=False) for one in ended])
+        return displaced.has_moves(image)
+
+    def _start_moves(self, steady: Collection[int]) -> bool:
+        """Forget the notes that need nothing more, and start the next moves. Return whether there are any."""
+        controller = self._controller
+        image = controller.image
+        enabled = displaced.is_enabled(image, controller.config)
+        notes = displaced.notes(image)
+        current = [note for note in notes if enabled and note.topic_id in image.by_id]
+        # After a time without this feature, a note may be older than a decision of an operator.
+        records = [note.without(note.away) for note in notes if not enabled or note.topic_id not in image.by_id]
+        plan = _Plan(image, controller.config.get_int(displaced.MAX_MOVES))
+        may_move = any(node_id in steady for note in current for node_id in note.away) and plan.count()
+        for note in current:
+            done = [node_id for node_id in note.away if node_id not in image.brokers]
+            if may_move:
+                done += [node_id for node_id in note.away if node_id in steady and plan.add(note, node_id)]
+            if done:
+                records.append(note.without(done))
+        if plan.targets:  # they change the counts, so a note that needs nothing now may need something after them
+            records = [displaced.move_record(topic.topic_id, index, moving=True) for topic, index in plan.copying]
+        if controller.write_in_batches(records) is not None or not plan.targets:
+            return False
+        refusals = self._partitions.reassign(plan.targets, resize=False, by_operator=False)
+        started = [partition for partition, refusal in refusals.items() if refusal is None]
+        for topic, index in started:
+            text = f"{topic.name}-{index} was placed while a broker was away, and gets the replicas"
+            controller.runtime.report("info", f"{text} {plan.targets[topic, index]}")
+        return bool(started)
+
+
+def _can_take(image: Image, node_id: int) -> bool:
+    return node_id in image.brokers and image.brokers[node_id].active and not is_cordoned(image, node_id)
+
+
+def _is_whole(state: Partition) -> bool:
+    return state.leader >= 0 and len(state.isr) == len(state.replicas)
+
+
+class _Plan:
+    """The next moves. It counts the replicas and the preferred leaders of each broker as they will be after them."""
+
+    def __init__(self, image: Image, most_copies: int) -> None:
+        self._image = image
+        self._most_copies = most_copies
+        self._replicas: Counter[int] = Counter()
+        self._leaders: Counter[int] = Counter()
+        self.targets: dict[TopicAndIndex, list[int]] = {}
+        self.copying: list[TopicAndIndex] = []
+
+    def count(self) -> bool:
+        """Count the partitions. Return False if the cluster is busy: a partition moves, or a running broker catches up."""
+        active = {broker.node_id for broker in self._image.brokers.values() if broker.active}
+        states = [state for topic in self._image.topics.values() for state in topic.partitions]
+        for state in states:
+            if state.adding or state.removing:
+                return False
+            if state.leader >= 0 and not _is_whole(state) and active.intersection(state.replicas).difference(state.isr):
+                return False
+        self._replicas.update(node_id for state in states for node_id in state.replicas)
+        self._leaders.update(state.replicas[0] for state in states)
+        return True
+
+    def add(self, note: displaced.Displaced, node_id: int) -> bool:
+        """Plan the moves of these partitions to a broker. Return whether it has its share of them already."""
+        topic, done = self._image.by_id[note.topic_id], True
+        for index in note.indexes:
+            state = topic.partitions[index]
+            if len(self.copying) >= self._most_copies or len(self.targets) - len(self.copying) >= REORDERS_AT_ONCE:
+                return False
+            if (topic, index) in self.targets or not _is_whole(state):
+                done = False
+                continue
+            before = state.replicas
+            target = self._reordered(before, node_id) if node_id in before else self._replaced(before, node_id)
+            if target is not None:
+                done = False
+                self.targets[topic, index] = target
+                if node_id not in before:
+                    self.copying.append((topic, index))
+                self._replicas.subtract(before)
+                self._replicas.update(target)
+                self._leaders[before[0]] -= 1
+                self._leaders[target[0]] += 1
+        return done
+
+    def _reordered(self, replicas: list[int], node_id: int) -> list[int] | None:
+        if self._leaders[replicas[0]] < self._leaders[node_id] + 2:
+            return None
+        return [node_id, *(other for other in replicas if other != node_id)]
+
+    def _replaced(self, replicas: list[int], node_id: int) -> list[int] | None:
+        brokers = self._image.brokers
+        racks = Counter(brokers[other].rack for other in replicas)
+        rack = brokers[node_id].rack
+
+        def gain(old: int) -> tuple[int, int]:
+            """How much more even the racks and the brokers become, if this replica goes. It is negative for a loss."""
+            own = brokers[old].rack
+            return 0 if own == rack else racks[own] - racks[rack] - 1, self._replicas[old] - self._replicas[node_id] - 1
+
+        old = max(reversed(replicas), key=gain)  # of equal ones, the preferred leader stays
+        if gain(old) <= (0, 0):
+            return None
+        target = [*(other for other in replicas if other != old), node_id]
+        first = min(target, key=self._leaders.__getitem__) if old == replicas[0] else replicas[0]
+        return [first, *(other for other in target if other != first)]
