@@ -49,7 +49,8 @@ _BROKER = """
 ## Broker configs
 
 `leader.replication.throttled.rate` and `follower.replication.throttled.rate` work, too. As in Kafka, they are listed only while they are
-set. See [throttles](cluster-operations.md#moves).
+set. See [throttles](cluster-operations.md#moves). The same holds for Tautolog's own configs
+[`auto.replica.rebalance.*`](cluster-operations.md#what-moves-by-itself).
 """
 
 _GROUP = """
