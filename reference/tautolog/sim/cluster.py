@@ -139,9 +139,10 @@ class Cluster:
             process.start()
         self.wait(self.has_all_brokers, "all brokers are ready")
         if topics := list(topics):
-            self._create(topics)
+            self.create(topics)
 
-    def _create(self, topics: Sequence[Topic]) -> None:
+    def create(self, topics: Sequence[Topic]) -> None:
+        """Create topics. This can be done once."""
         admin = self.start_client("admin", Admin, client_id="admin")
         for topic in topics:
             admin.act(admin.node.create_topic, *topic)

@@ -76,6 +76,13 @@ def test_gate_reaches_its_verdict(module):
     assert words in done.stdout
 
 
+@pytest.mark.nightly
+def test_limits_prints_a_table_for_each_part():
+    done = run("benchmarks.limits", "--scale", "0.002")
+    assert done.returncode == 0, done.stderr
+    assert done.stdout.count("\n|---|") == 4
+
+
 def test_no_benchmark_lacks_a_smoke_test():
     programs = [path for path in ROOT.glob("benchmarks/*.py") if '__name__ == "__main__"' in path.read_text("utf-8")]
     assert {f"benchmarks.{path.stem}".removesuffix(".__main__") for path in programs} == {*TABLES, *GATES}
