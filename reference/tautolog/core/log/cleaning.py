@@ -23,6 +23,11 @@ class Rounds:
         self._when_durable = when_durable
         self._round: Round | None = None
 
+    @property
+    def running(self) -> bool:
+        """Whether a round has begun and not ended."""
+        return self._round is not None
+
     def run(self, begin: Callable[[], Round]) -> Work:
         """Continue the current round, or begin one, until it ends, waits or is stopped."""
         if self.waits:

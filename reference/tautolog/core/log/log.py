@@ -102,7 +102,8 @@ class Log:
         self._active: Segment | None = None
         self._reader = Reader(storage, self._segments, self._bases)
         self._written = Checkpoint()  # the content of the file
-        self._planned: Checkpoint | None = None  # will be written when its data is durable
+        self._planned: Checkpoint | None = None  # will be written when its data is durable and committed
+        self._uncommitted: tuple[Checkpoint, int] | None = None  # the arguments of a `_complete` that came too early
         self._dropped = Dropped(folder, self._bases, report, when_durable, self._work.start)
         self._snapshots = Snapshots(storage, folder)
         self._cleaned_to = 0
@@ -178,7 +179,9 @@ class Log:
         """Move the recovery point to the current end of the log, as soon as this end is durable and committed.
 
         After a crash, `open` scans only the data after the recovery point. An error of the disk is reported and not raised.
+        If the commit comes after the sync, the next call or `completing_checkpoint` moves the recovery point.
         """
+        finish(self.completing_checkpoint())
         if self._planned is not None:
             return
         try:
@@ -187,6 +190,18 @@ class Log:
             self._report("warning", f"{self.folder} has no new checkpoint: {error}")
             return
         self._when_durable(partial(self._complete, planned, self.unscanned))
+
+    @property
+    def checkpoint_awaits_commit(self) -> bool:
+        """Whether the data of a checkpoint is durable, but was not yet committed when its sync ended."""
+        return self._uncommitted is not None
+
+    def completing_checkpoint(self) -> Work:
+        """Write such a checkpoint if its data is committed now."""
+        if self._uncommitted is not None:
+            waiting, self._uncommitted = self._uncommitted, None
+            self._complete(*waiting)
+            yield 2 * slices.FILE
 
     def checkpointing(self) -> Work:
         """`checkpoint`, with most of its work in slices."""
@@ -237,6 +252,8 @@ class Log:
         self._planned = None
         try:
             if planned.recovery_point > self.high_watermark:
+                # Under a steady load, followers may always be slower than the sync. Then a newer checkpoint would fail, too.
+                self._planned, self._uncommitted = planned, (planned, scanned)
                 self._write_checkpoint(self._written)  # saves the high watermark
                 return
             before = self._written  # a power cut may restore it
@@ -541,9 +558,11 @@ class Log:
     def retaining(self, now: Instant) -> Steps[int]:
         """Delete the segments that retention by time or size does not keep, and return their number.
 
-        Records at or above the high watermark are never deleted. This method also removes idle producers.
+        Records at or above the high watermark are never deleted. This method also removes idle producers, and frees the
+        memory of unused indexes.
         """
         yield from self.producers.expiring(now.wall_ms, self.config.producer_id_expiration_ms)
+        self._unload_indexes()
         yield len(self._segments) * slices.ENTRY
 
         def expired(config: LogConfig) -> int:
@@ -565,6 +584,14 @@ class Log:
         self._raise_start(max(self.start_offset, self._bases[count]), count)
         yield 4 * slices.FILE
         return count
+
+    def _unload_indexes(self) -> None:
+        """Indexes take up to 5 MB for each GB of the log, so a log of terabytes must not keep all that it has written or read."""
+        if self._rounds.running:  # the cleaner replaces the files of the indexes
+            return
+        for segment in self._segments[: bisect_left(self._bases, self._written.segment)]:
+            if segment.unload_if_unused():
+                self._reader.forget_positions_in(segment)
 
     def _raise_start(self, offset: int, count: int) -> None:
         """Move the start of the log.

@@ -3,7 +3,7 @@
 The name of the file is the first offset of the segment.
 
 `note` is called for each batch, after an append or during a recovery, and updates the indexes. The indexes of older
-segments are read when they are used for the first time. Missing or damaged indexes are built again.
+segments are read when they are used, and freed when they are no longer used. Missing or damaged indexes are built again.
 """
 
 from __future__ import annotations
@@ -70,6 +70,7 @@ class Segment:
         "_report",
         "_storage",
         "_times_checked",
+        "_used",
         "base_offset",
         "complete",
         "created_ms",
@@ -99,6 +100,7 @@ class Segment:
         self.complete = False
         self._indexed = self._times_checked = True
         self._loaded = True
+        self._used = True  # whether the indexes were needed since the last `unload_if_unused`
         self._has_files = False  # whether `save` has created both index files
         self._files_in_doubt = False  # whether a disk error may have stopped a change of the index files
         self._last_indexed = 0  # the position of the last batch with an index entry
@@ -235,8 +237,22 @@ class Segment:
 
     def load(self) -> None:
         """Read the indexes into memory if they are not there. Build them again if they do not match the segment."""
+        self._used = True
         if not self._loaded:
             finish(self._loading())
+
+    def unload_if_unused(self) -> bool:
+        """Free the indexes if they were not needed since the last call, and if their files have all entries. Return whether it did."""
+        used, self._used = self._used, False
+        if used or not self.complete or not self.index.written or self._files_in_doubt:
+            return False
+        if (self.index.written, self.times.written) != (len(self.index), len(self.times)):
+            return False
+        if self.log_path != self.path(LOG):  # a rewritten segment gets its index files with its final name
+            return False
+        self.index, self.times = OffsetIndex(), TimeIndex()
+        self._loaded, self._indexed = False, True
+        return True
 
     def _loading(self) -> Work:
         index = self._read(INDEX, self._storage.size(self.path(INDEX))) if self._indexed else None
@@ -261,6 +277,7 @@ class Segment:
 
         Earlier versions have built the time index from unchecked headers. It is built again if a sample of the batches shows this.
         """
+        self._used = True
         if not self._loaded:
             yield from self._loading()
         if not self._times_checked:

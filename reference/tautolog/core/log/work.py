@@ -1,13 +1,13 @@
 """Limits the data that a start after a crash must scan, in all logs of a node.
 
-Each log counts this data. When there is too much, some logs write a checkpoint. So the broker is ready within a second
-after `kill -9`, however much was written before.
+Each log counts this data. When there is too much, the logs with most of it write a checkpoint. So the scan after `kill -9` does not
+grow with the data that was written before, as long as the disk syncs it as fast as it arrives.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from heapq import nlargest
+from operator import attrgetter
 from typing import Final, Protocol
 
 from tautolog.core.slices import Work
@@ -20,6 +20,13 @@ LIMIT: Final = 128 << 20
 """After this much more data, some logs get a checkpoint."""
 
 CHECKPOINTS_AT_ONCE: Final = 32
+"""So many logs get one in any case."""
+
+MOST_LEFT: Final = 384 << 20
+"""More logs get one until the others have at most this much to scan. With a fixed number, the scan would grow with the logs."""
+
+WORTH_A_CHECKPOINT: Final = 512 << 10
+"""A checkpoint writes and syncs several files. That takes longer than a scan of less data than this."""
 
 
 class Recoverable(Protocol):
@@ -47,7 +54,13 @@ class RecoveryWork:
     def most_unscanned(self) -> list[Recoverable]:
         """Return the logs that need a checkpoint most, and count from 0 again."""
         self.added = 0
-        return [log for log in nlargest(CHECKPOINTS_AT_ONCE, self.logs, key=lambda log: log.unscanned) if log.unscanned]
+        logs = sorted((log for log in self.logs if log.unscanned), key=attrgetter("unscanned"), reverse=True)
+        count = CHECKPOINTS_AT_ONCE
+        left = sum(log.unscanned for log in logs[count:])
+        while left > MOST_LEFT and logs[count].unscanned >= WORTH_A_CHECKPOINT:
+            left -= logs[count].unscanned
+            count += 1
+        return logs[:count]
 
     def _reduce(self) -> None:
         for log in self.most_unscanned():

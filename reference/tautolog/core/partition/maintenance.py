@@ -87,7 +87,10 @@ class Maintenance:
             yield from self._guarded(RETENTION, partition, lambda log: log.retaining(self._runtime.now))
 
     def _checkpoints(self) -> Work:
-        logs = self._work.most_unscanned()
+        # First, or these logs would be chosen again for data that their checkpoints already cover.
+        for partition in [one for one in self._partitions.values() if one.log.checkpoint_awaits_commit]:
+            yield from self._guarded(CHECKPOINT, partition, Log.completing_checkpoint)
+        logs = dict.fromkeys(self._work.most_unscanned())
         partitions = [partition for partition in self._partitions.values() if partition.log in logs]
         yield ENTRY * len(self._partitions)
         for partition in partitions:

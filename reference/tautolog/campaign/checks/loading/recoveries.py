@@ -75,6 +75,7 @@ _RULES: Final = Rules(
                 "_rounds",
                 "_dropped",
                 "_planned",
+                "_uncommitted",
                 "uncleanable",
             ),  # helpers, work under way
             *(
@@ -89,7 +90,7 @@ _RULES: Final = Rules(
         ),
         Segment: (
             *("_storage", "interval", "created_ms", "modified_ms"),  # from the broker that opens it
-            *("_loaded", "_indexed", "_times_checked", "_has_files"),  # what was read or written until now
+            *("_loaded", "_indexed", "_times_checked", "_has_files", "_used"),  # what was read or written until now
             "_files_in_doubt",  # a recovery checks the files itself
         ),
         OffsetIndex: ("written",),
