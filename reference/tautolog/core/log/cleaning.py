@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import pairwise
 
-from tautolog.core.log.compaction import WAIT, Round
+from tautolog.core.log.compaction import WAIT, Round, Stopped
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.retention import newest_ms
 from tautolog.core.log.segment import Segment
@@ -56,7 +57,8 @@ class Rounds:
         """Stop the current round. The next one completes or repeats its work."""
         stopped, self._round, self.waits = self._round, None, False
         if stopped is not None:
-            stopped.close()
+            with suppress(Stopped):
+                stopped.throw(Stopped())
 
 
 def choose(

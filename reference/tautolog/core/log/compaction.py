@@ -60,6 +60,10 @@ After `WAIT` the round continues when all data that was written before is durabl
 """
 
 
+class Stopped(BaseException):
+    """Ends a round at the point where it has paused."""
+
+
 def finish_swaps(storage: Storage, folder: str, names: list[str]) -> list[str]:
     """Complete or undo interrupted changes, and return the names of the remaining files. This may wait for the disk."""
     if not any(name.endswith((CLEANED, SWAP)) for name in names):
@@ -158,8 +162,11 @@ class Cleaner:
         for group, end_offset in self._groups():
             try:
                 yield from self._rewrite(group, end_offset)
-            finally:
+            except (Exception, Stopped):
+                # Not in `finally`: the garbage collector would run that for a simulated process that has crashed, at any later time.
                 self._storage.remove(group[0].path(CLEANED))
+                raise
+            self._storage.remove(group[0].path(CLEANED))
         self.cleaned_to = self._mapped_to
         while self._map:  # freeing a million keys at once would be a long step
             for _ in range(min(len(self._map), 1000)):

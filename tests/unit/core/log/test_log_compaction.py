@@ -411,6 +411,15 @@ class TestRounds:
             pass
         assert len(kept(tried)) <= len(seen)
 
+    def test_the_round_of_a_crashed_process_changes_no_file_when_it_is_collected(self):
+        tried = compacting()
+        for number in range(40):
+            tried.append(keyed(b"%d" % (number % 3)))
+        while not tried.names(".cleaned"):
+            assert tried.compact(at(1000), budget_bytes=1)
+        tried.log._rounds._round.close()  # as the garbage collector does
+        assert tried.names(".cleaned")
+
 
 class TestCrash:
     """After a crash at any time, the log has at least the last record of each key."""
