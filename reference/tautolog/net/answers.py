@@ -15,7 +15,7 @@ from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.api_keys import API_VERSIONS, PRODUCE
 from tautolog.net.meter import Timing
 from tautolog.wire.codec import encode_response
-from tautolog.wire.runs import Run, encode_answers
+from tautolog.wire.runs import Run, encode_answer, encode_answers
 
 MOST_WAITING: Final = 512
 """The maximum number of requests of one connection without an answer. A run counts as one."""
@@ -87,6 +87,8 @@ class OpenRequest:
 
     def encode(self, message: Any) -> list[Buffer]:
         """Encode the answer."""
+        if self.key == PRODUCE:
+            return encode_answer(self.version, self.correlation_id, message)
         return encode_response(self.key, self.version, self.correlation_id, message)
 
 

@@ -169,10 +169,21 @@ def _batches_of(frame: memoryview) -> list[PartitionProduceData]:
     return body.topic_data[0].partition_data
 
 
+def encode_answer(version: int, correlation_id: int, answer: ProduceResponse) -> list[Buffer]:
+    """Return the frame that answers one request. The usual one confirms a batch, and needs only its numbers."""
+    topics = answer.responses
+    if len(topics) == 1 and version >= _START_OFFSET_SINCE and not answer.throttle_time_ms:
+        topic = topics[0]
+        parts = topic.partition_responses
+        if len(parts) == 1 and not parts[0].error_code:
+            return [_confirmation(version, topic.name, topic.topic_id)(correlation_id, parts[0])]
+    return encode_response(PRODUCE, version, correlation_id, answer)
+
+
 def encode_answers(version: int, correlation_ids: list[int], counts: list[int], answer: ProduceResponse) -> bytes:
     """Return the frames that answer the requests of a run. Only the last request can have exceeded a quota."""
     (topic,) = answer.responses
-    pack, size, before, after = _success(version, topic.name, topic.topic_id)
+    confirm = _confirmation(version, topic.name, topic.topic_id)
     parts = iter(topic.partition_responses)
     throttled = len(counts) - 1 if answer.throttle_time_ms else -1
     usual = version >= _START_OFFSET_SINCE
@@ -180,19 +191,7 @@ def encode_answers(version: int, correlation_ids: list[int], counts: list[int], 
     for number, count in enumerate(counts):
         part = next(parts)
         if count == 1 and usual and not part.error_code and number != throttled:
-            chunks.append(
-                pack(
-                    size,
-                    correlation_ids[number],
-                    before,
-                    part.index,
-                    0,
-                    part.base_offset,
-                    part.log_append_time_ms,
-                    part.log_start_offset,
-                    after,
-                )
-            )
+            chunks.append(confirm(correlation_ids[number], part))
             continue
         own = [part, *islice(parts, count - 1)]
         nodes = {node.node_id: node for node in answer.node_endpoints}
@@ -207,11 +206,17 @@ def encode_answers(version: int, correlation_ids: list[int], counts: list[int], 
 
 
 @lru_cache(_REMEMBERED)
-def _success(version: int, name: str, topic_id: bytes) -> tuple[Callable[..., bytes], int, bytes, bytes]:
-    """The frame that confirms one batch: the function that packs it, its size, and its bytes before and after the numbers."""
-    part = PartitionProduceResponse(int.from_bytes(_MARK, signed=True))
-    sample = ProduceResponse([TopicProduceResponse(name, topic_id, [part])])
+def _confirmation(version: int, name: str, topic_id: bytes) -> Callable[[int, PartitionProduceResponse], bytes]:
+    """Return a function that makes the frame that confirms one batch. All bytes but the numbers are those of a sample."""
+    marked = PartitionProduceResponse(int.from_bytes(_MARK, signed=True))
+    sample = ProduceResponse([TopicProduceResponse(name, topic_id, [marked])])
     frame = b"".join(encode_response(PRODUCE, version, 0, sample))
     at = frame.rindex(_MARK)
     before, after = frame[_AFTER_CORRELATION_ID:at], frame[at + struct.calcsize(f">{_NUMBERS}") :]
-    return struct.Struct(f">ii{len(before)}s{_NUMBERS}{len(after)}s").pack, len(frame) - SIZE_BYTES, before, after
+    pack, size = struct.Struct(f">ii{len(before)}s{_NUMBERS}{len(after)}s").pack, len(frame) - SIZE_BYTES
+
+    def confirm(correlation_id: int, part: PartitionProduceResponse) -> bytes:
+        offset, time_ms, start_offset = part.base_offset, part.log_append_time_ms, part.log_start_offset
+        return pack(size, correlation_id, before, part.index, 0, offset, time_ms, start_offset, after)
+
+    return confirm

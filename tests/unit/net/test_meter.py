@@ -17,9 +17,9 @@ def lab(monkeypatch):
     def receive(_now, _peer, request):
         lab.ms += request.body
 
-    def request(key, local=0, remote=0, sync=0, client="c"):
+    def request(key, local=0, remote=0, sync=0, client="c", run=()):
         token = OpenRequest(Mock(), key, 0, 0)
-        lab.meter.receive(None, Peer(1, "/host"), Request(key, 0, client, local, token), 10, meter.Sample())
+        lab.meter.receive(None, Peer(1, "/host"), Request(key, 0, client, local, token, run), 10, meter.Sample())
         lab.ms += remote
         token.decide()
         lab.ms += sync
@@ -39,6 +39,12 @@ def test_slow_request_is_named_with_its_parts(lab, caplog):
     ]
     counts = lab.meter.times[PRODUCE].counts
     assert [bound for bound, count in zip(meter.BUCKETS_MS, counts, strict=False) if count] == [10, 500]
+
+
+def test_each_request_of_a_run_counts(lab):
+    lab.request(PRODUCE, 1, 2, run=[1, 2, 1])
+    client = lab.meter.clients["c"]
+    assert (client.requests, client.bytes_in, sum(lab.meter.times[PRODUCE].counts)) == (3, 10, 3)
 
 
 @pytest.mark.slow

@@ -17,9 +17,10 @@ Pipelined requests for one topic are handled together, with one write for each p
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import filterfalse, islice
+from operator import attrgetter
 from typing import Final
 
 from tautolog.core.api._acks import ALL, Awaited, DelayedAnswer, refuse
@@ -46,7 +47,7 @@ from tautolog.core.partition.validation import Checked, marked_zstd
 from tautolog.core.quotas import PRODUCED
 from tautolog.core.services import Services
 from tautolog.core.slices import BUDGET, FILE, Work
-from tautolog.core.steps import Steps
+from tautolog.core.steps import Steps, finish
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.core.transactions.verification import Errors
 
@@ -63,6 +64,7 @@ _WIDE: Final = 256
 _AT_ONCE: Final = 32
 _NO_LEADER: Final = LeaderIdAndEpoch()
 _NONE: Final = ErrorCode.NONE
+_INDEX: Final[Callable[[PartitionProduceData], int]] = attrgetter("index")
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> ProduceResponse | None:
@@ -75,8 +77,10 @@ def handle(broker: Services, peer: Peer, request: Request) -> ProduceResponse | 
         produce.error = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
     turns = broker.replicas.turns
     # A small request also waits behind a long one of its connection, because the records of a producer must keep their order.
-    # Only batches that were checked first can share a write, so a run is never small.
-    if (not small or request.run or peer.connection in turns.waiting) and not produce.take_turn():
+    if small and peer.connection not in turns.waiting:
+        if request.run:  # only batches that were checked first can share a write
+            produce.checks = iter(finish(checking_all(broker, body)))
+    elif not produce.take_turn():
         copy_records(body)  # the server uses their buffer again
         return None
     if body.transactional_id is None:
@@ -125,7 +129,7 @@ class _Produce:
         if self.checks is None:
             return self._append_in_order(topic, name, unknown_id, batches, None)
         checks = list(islice(self.checks, len(batches)))
-        indexes = [data.index for data in batches]
+        indexes = list(map(_INDEX, batches))
         if not self.request.run or indexes == sorted(indexes):
             return self._append_in_order(topic, name, unknown_id, batches, checks)
         # The batches of a partition keep their order, and become neighbours.

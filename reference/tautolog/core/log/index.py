@@ -140,8 +140,9 @@ class TimeIndex:
 
     def append(self, timestamp: int, relative_offset: int) -> None:
         """Add the largest timestamp so far, if it is larger than the last entry."""
-        if timestamp > self.last[0]:
-            self._raw += _TIME.pack(timestamp, relative_offset)
+        raw = self._raw
+        if timestamp > (_TIMESTAMP.unpack_from(raw, -TIME_ENTRY)[0] if raw else -1):
+            raw += _TIME.pack(timestamp, relative_offset)
 
     def before(self, timestamp: int) -> int:
         """Return a relative offset up to which all records are older than `timestamp`, or -1."""

@@ -21,7 +21,7 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.log.aborted import LAST_OFFSET, Aborted, AbortedIndex
 from tautolog.core.messages._base import Buffer
 from tautolog.core.protections import Protection
-from tautolog.core.records.batch import MAX_SEQUENCE, NO_SEQUENCE, TRANSACTIONAL, Batch
+from tautolog.core.records.batch import CONTROL, MAX_SEQUENCE, NO_SEQUENCE, TRANSACTIONAL, Batch
 from tautolog.core.records.control import ControlType, EndMarker, read_end_marker
 from tautolog.core.records.crc32c import crc32c
 from tautolog.core.records.errors import RecordsError
@@ -163,7 +163,7 @@ class ProducerStates:
         """Add any batch that is now in the log. It is in `buffer` at `batch.position`."""
         if batch.producer_id < 0:
             return
-        if not batch.is_control:
+        if not batch.attributes & CONTROL:
             self.update(batch)
             return
         try:
@@ -179,12 +179,11 @@ class ProducerStates:
         batches = known.batches
         if len(batches) == BATCHES_KEPT:
             del batches[0]
-        last_offset = batch.last_offset
-        batches.append(
-            ProducerBatch(batch.base_sequence, batch.last_sequence, batch.base_offset, last_offset, batch.max_timestamp)
-        )
-        known.last_timestamp = batch.max_timestamp
-        if known.current_txn_first_offset < 0 and batch.is_transactional:
+        base_offset, timestamp = batch.base_offset, batch.max_timestamp
+        fields = batch.base_sequence, batch.last_sequence, base_offset, base_offset + batch.last_offset_delta, timestamp
+        batches.append(tuple.__new__(ProducerBatch, fields))  # its constructor takes twice as long
+        known.last_timestamp = timestamp
+        if batch.attributes & TRANSACTIONAL and known.current_txn_first_offset < 0:
             known.current_txn_first_offset = self._open[batch.producer_id] = batch.base_offset
 
     def end_transaction(self, batch: Batch, marker: EndMarker) -> None:

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from operator import attrgetter
+from typing import Final
+
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Segment
 from tautolog.core.records.batch import Batch
 from tautolog.core.records.crc32c import crc32c
+
+_MAX_TIMESTAMP: Final[Callable[[Batch], int]] = attrgetter("max_timestamp")
 
 
 def must_roll(segment: Segment, config: LogConfig, size: int, batches: list[Batch], wall_ms: int) -> bool:
@@ -22,5 +28,5 @@ def must_roll(segment: Segment, config: LogConfig, size: int, batches: list[Batc
         roll_ms -= crc32c(segment.log_path.encode()) % max(1, min(config.segment_jitter_ms, roll_ms))
     if first < 0:
         return wall_ms - segment.created_ms > roll_ms
-    latest = last.max_timestamp if len(batches) == 1 else max(batch.max_timestamp for batch in batches)
+    latest = last.max_timestamp if len(batches) == 1 else max(map(_MAX_TIMESTAMP, batches))
     return latest - first > roll_ms

@@ -7,7 +7,9 @@ would make an append ten times slower here. So this module has cheap tests for a
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Sequence
+from itertools import repeat
+from typing import Any, Final
 
 from tautolog.core.messages._base import Buffer
 from tautolog.core.records.batch import DELETE_HORIZON, HEADER_SIZE, LOG_APPEND_TIME, Batch, wrapped
@@ -20,6 +22,20 @@ DAY_MS: Final = 24 * 60 * 60 * 1000
 ABSURD: Final = 2**62
 """With a timestamp delta of this size, in either direction, a timestamp can overflow."""
 _MOST_EXPANSION: Final = 256
+_NEGATIVE: Final[Sequence[Any]] = (None,) * 0x100
+
+
+def _sizes(first: int) -> Sequence[Any]:
+    if first & 1:  # zigzag: a negative length
+        return _NEGATIVE
+    if first < 0x80:
+        return (1 + (first >> 1),) * 0x100
+    least = 2 + (first - 0x80 >> 1)
+    return (*range(least, least + (0x80 << 6), 1 << 6), *_NEGATIVE[0x80:])
+
+
+_SIZES: Final = [_sizes(first) for first in range(0x100)]
+"""The size of a record by its first two bytes. None if its length is negative or has more bytes. Computing it takes twice as long."""
 
 
 def walk(records: Buffer, position: int, count: int) -> tuple[int, int]:
@@ -27,18 +43,16 @@ def walk(records: Buffer, position: int, count: int) -> tuple[int, int]:
 
     The delta is `ABSURD` if one of them is that large or that small. Only the length and the delta of each record are read.
     """
-    newest, same = -ABSURD, -1
+    newest, same, sizes = -ABSURD, -1, _SIZES
     try:
-        for _ in range(count):
-            length = records[position]
-            if length & 1:  # zigzag: a negative length
+        for _ in repeat(None, count):
+            first = records[position]
+            size = sizes[first][records[position + 1]]
+            if size:
+                at = position + (2 if first < 0x80 else 3)
+                position += size
+            elif first & 1:
                 return -1, newest
-            if length < 0x80:
-                at = position + 2
-                position += 1 + (length >> 1)
-            elif (byte := records[position + 1]) < 0x80:
-                at = position + 3
-                position += 2 + (byte << 6 | (length & 0x7F) >> 1)
             else:
                 length, at = read_varint(records, position)
                 position, at = at + length, at + 1
@@ -58,21 +72,17 @@ def walk(records: Buffer, position: int, count: int) -> tuple[int, int]:
 
 def filled(records: Buffer, end: int, count: int) -> bool:
     """Whether `count` records fill a batch exactly, from the end of its header to `end`. This is faster than `walk`."""
-    position = HEADER_SIZE
+    position, sizes = HEADER_SIZE, _SIZES
     try:
-        for _ in range(count):
-            length = records[position]
-            if length & 1:
+        for _ in repeat(None, count):
+            size = sizes[records[position]][records[position + 1]]
+            if size:
+                position += size
+            elif records[position] & 1:
                 return False
-            if length < 0x80:
-                position += 1 + (length >> 1)
-                continue
-            byte = records[position + 1]
-            if byte < 0x80:
-                position += 2 + (byte << 6 | (length & 0x7F) >> 1)
-                continue
-            length, position = read_varint(records, position)
-            position += length
+            else:
+                length, position = read_varint(records, position)
+                position += length
     except (IndexError, RecordsError):
         return False
     return position == end
