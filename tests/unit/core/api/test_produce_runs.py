@@ -7,12 +7,16 @@ import pytest
 from support.calls import calls
 from support.piped_broker import PipedBroker
 from support.stepper import WALL_MS
+from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.api_keys import PRODUCE
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.core.records.batch import parse
+from tautolog.core.records.codecs import Codec, packed
 from tautolog.core.records.crc32c import FAST
 from tautolog.core.records.record import build
 from tautolog.wire import runs
-from tautolog.wire.codec import encode_request
+from tautolog.wire.codec import decode_response, encode_request
+from tautolog.wire.frames import split
 
 
 class Load:
@@ -80,6 +84,19 @@ def test_run_has_one_write_for_each_partition_and_one_for_its_answers(requests):
     assert load.broker.runs == [len(requests)]
     assert (len(load.writes), len(load.broker.transport.writes)) == (2, 1)
     assert [partition.high_watermark for partition in load.partitions] == [12, 11]
+
+
+def test_zstd_in_an_old_version_is_refused_in_the_middle_of_a_run():
+    broker = Load().broker
+    plain = build([(None, b"value")], timestamp=WALL_MS)
+    chunks = []
+    for records in (plain, packed(plain, parse(plain), Codec.zstd)[0], plain):
+        topic = TopicProduceData("orders", partition_data=[PartitionProduceData(0, records)])
+        chunks += encode_request(PRODUCE, 6, 1, "client", ProduceRequest(None, 1, 1000, [topic]))
+    broker.feed(b"".join(chunks))
+    answers = [decode_response(PRODUCE, 6, frame)[1] for frame in split(memoryview(broker.transport.writes[-1]))[0]]
+    errors = [answer.responses[0].partition_responses[0].error_code for answer in answers]
+    assert (broker.runs, errors) == ([3], [0, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, 0])
 
 
 def test_run_is_bounded_by_its_batches():
