@@ -64,14 +64,17 @@ nightly-kafka: $(READY)
 
 nightly-docs: docs
 
+# With COMMITS="OLD [NEW]" or ROWS="NAME ...", it only compares brokers.
 bench: $(READY)
+	@$(BIN)/python -m benchmarks $(if $(COMMITS),--commits $(COMMITS)) $(if $(ROWS),--only $(ROWS))
+ifeq ($(COMMITS)$(ROWS),)
 	@$(INSTALL) --group peers
-	@$(BIN)/python -m benchmarks
-	@$(BIN)/python -m benchmarks.cluster
 	@$(BIN)/python -m benchmarks.metrics
 	@$(BIN)/python -m benchmarks.simulated
 	@$(BIN)/python -m benchmarks.simulators
 	@$(BIN)/python -m benchmarks.growth
+	@$(BIN)/python -m benchmarks.limits
+endif
 
 docs: $(READY)
 	@$(INSTALL) --group docs

@@ -1,88 +1,217 @@
-"""Compares one broker with other queues: `python -m benchmarks [--only ROW…] [--quick] [--without PEER…]`.
+"""Compares Tautolog with Apache Kafka and other queues, or two commits of Tautolog. It needs Linux.
 
-Each broker runs in its own process. All use the same disk and the same fsync policy. This process creates the load.
+  python -m benchmarks                              all rows, with all systems that are installed
+  python -m benchmarks --only single --alone        one row, only Tautolog
+  python -m benchmarks --commits main               the working tree beside a commit
+  python -m benchmarks --missing                    the rows that the saved results lack, or that failed
+
+Each row is saved when it ends, and replaces that row in the file. `python -m benchmarks.publish` writes the tables of the docs from the file.
+The exit code is 1 if a row failed, or if the time ended before a row that is not optional.
 """
 
 from __future__ import annotations
 
 import argparse
-import os
-from collections.abc import Mapping
+import datetime as dt
+import itertools
+import shutil
+import sys
+import time
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
+from typing import Any
 
-from benchmarks.framework import OURS, CommandLine, Row, Table, scratch
-from benchmarks.rows import ROWS, fill
+from benchmarks.brokers import budget, librdkafka, loads, results, servers, tables
+from benchmarks.brokers.results import Result
+from benchmarks.brokers.rows import ONE, QUEUES, THREE, Row, rows
+from benchmarks.framework import OURS, CommandLine, positive, scratch
 from tautolog.experiments.systems.comparison import SYSTEMS
-from tautolog.experiments.systems.kafka import ApacheKafka, KafkaSystem, Tautolog
-from tautolog.experiments.systems.system import System
+from tautolog.experiments.systems.harness import Plan, Sample, Series, compare
+from tautolog.experiments.systems.kafka import ApacheKafka, Tautolog
 
 OTHERS = {kind.__name__.lower(): kind for kind in SYSTEMS.values() if kind is not Tautolog}
+SECONDS = 3.0
+Maker = Callable[[Path, int], Any]
+"""Makes the server of a column from its folder and its number of brokers."""
 
 
-def main() -> None:
-    parser = CommandLine("benchmarks", __doc__, seconds=2.0)
-    parser.add_argument("--quick", action="store_true", help="one short round of everything")
-    parser.add_argument("--without", nargs="+", default=[], choices=OTHERS, help="leave these out")
+def _command_line() -> CommandLine:
+    parser = CommandLine("benchmarks", __doc__, seconds=SECONDS)
+    parser.epilog = "rows:\n" + "\n".join(f"  {row.name:17}{row.titles[row.name]}" for row in rows())
+    parser.add_argument("--quick", action="store_true", help="one short round and no long warm-up, to try the rows")
+    parser.add_argument("--minutes", type=positive(float), default=17.0, help="for the whole run (%(default)s)")
+    parser.add_argument("--missing", action="store_true", help="skip the rows that the file has without a failure")
+    peers = parser.add_mutually_exclusive_group()
+    peers.add_argument("--without", nargs="+", default=[], choices=OTHERS, help="leave these out")
+    peers.add_argument("--alone", action="store_true", help="only Tautolog")
+    peers.add_argument("--commits", nargs="+", metavar="COMMIT", help="OLD [NEW]; NEW is by default the working tree")
     parser.add_argument("--fsync", choices=["never", "always"], default="never", help="for all brokers (never)")
     parser.add_argument("--dir", type=Path, help="where the brokers' data lies (the temporary folder)")
+    return parser
+
+
+def main() -> int:
+    parser = _command_line()
     options = parser.parse_args()
+    if options.commits and len(options.commits) > 2:
+        parser.error("--commits takes one or two commits")
+    if options.dir is not None and not options.dir.is_dir():
+        parser.error(f"--dir {options.dir}: there is no such folder")
     if options.quick:
         options.rounds, options.seconds = 1, min(options.seconds, 0.5)
-    rows = parser.choose(ROWS, options.only)
-    with scratch(options.dir) as folder, ExitStack() as stack:
-        systems = _systems(folder, options)
-        for system in systems.values():
-            stack.callback(system.stop)
-        table = Table(options, list(systems), [ApacheKafka.name], fsync=options.fsync)
-        table.compare([Row({"start": "start to the first answer, s"}, _start)], systems)
-        _add_memory(table, "memory-idle", "resident, idle, MB", systems)
-        killed = {name: [_start_killed(one)] for name, one in systems.items() if isinstance(one, KafkaSystem)}
-        table.add("start-killed", "start after kill -9 with 100,000 records, s", killed)
-        for row in rows:  # not counted, because the Java virtual machine first compiles its code
-            for system in systems.values() if not next(iter(row.titles)).startswith("consume") else ():
-                row.measure(system, min(1.0, options.seconds / 2))
-        table.compare([_after_sync(row) for row in rows], systems, options.seconds)
-        _add_memory(table, "memory-loaded", "resident, after the load, MB", systems)
+    if options.json is None:  # a trial must not replace a row that is to be published
+        trial = options.quick or options.alone or options.commits or options.fsync != "never"
+        options.json = results.SAVED.with_name("trial.json") if trial else results.SAVED
+    try:
+        saved = results.load(options.json) if options.json.exists() else {}
+        results.save(options.json, saved)  # a wrong path must fail before the measurement
+    except (OSError, ValueError) as error:
+        parser.error(f"--json: {error}")
+    chosen = parser.choose(rows(min(1.0, options.seconds / SECONDS)), options.only)
+    if options.missing:
+        chosen = [row for row in chosen if row.name not in saved or not saved[row.name].complete]
+    loads.allow_many_connections()
+    with scratch(options.dir) as folder:
+        run = Run(options, folder, _makers(parser, options, folder), saved)
+        run.measure(chosen)
+    for table in (ONE, QUEUES, THREE):
+        if shown := [row for row in chosen if row.table == table]:
+            print(f"\n{table}\n\n{tables.figures(shown, run.found)}")
+    print(f"\n{tables.costs(chosen, run.found)}\n\n{tables.conditions(chosen, run.found)}\n\nsaved in {options.json}")
+    return int(any(not run.found[row.name].complete if row.name in run.found else not row.optional for row in chosen))
 
 
-def _systems(folder: Path, options: argparse.Namespace) -> dict[str, System]:
-    """Tautolog, and the peers that can run."""
-    systems: dict[str, System] = {OURS: Tautolog(folder / "tautolog", options.fsync)}
+def _makers(parser: CommandLine, options: argparse.Namespace, folder: Path) -> dict[str, Maker]:
+    """The columns. The ratio is the first one divided by the second one."""
+    sources = {OURS: servers.working_tree()}
+    if options.commits:
+        exported = []
+        for number, revision in enumerate(options.commits):
+            try:
+                exported.append(servers.export(revision, folder / f"source-{number}"))
+            except OSError as error:
+                parser.error(f"--commits {revision}: {error}")
+        sources = {"new": exported[1] if len(exported) > 1 else sources[OURS], "old": exported[0]}
+    makers: dict[str, Maker] = {
+        name: partial(servers.Ours, fsync=options.fsync, source=source) for name, source in sources.items()
+    }
     for name, kind in OTHERS.items():
-        if name not in options.without:
-            cannot_sync = options.fsync == "always" and not kind.can_sync
-            if why := "it has no setting for --fsync always" if cannot_sync else kind.missing():
-                print(f"without {kind.name}: {why}")
-            else:
-                systems[kind.name] = kind(folder / name, options.fsync)
-    return systems
+        if options.alone or options.commits or name in options.without:
+            continue
+        cannot_sync = options.fsync == "always" and not kind.can_sync
+        if why := "it has no setting for --fsync always" if cannot_sync else kind.missing():
+            print(f"without {kind.name}: {why}")
+        elif kind is ApacheKafka:
+            makers[kind.name] = partial(servers.Kafka, fsync=options.fsync)
+        else:
+            makers[kind.name] = lambda place, _, kind=kind: kind(place, options.fsync)
+    return makers
 
 
-def _start(system: System) -> float:
-    system.stop()
-    return system.start()
+class Run:
+    """Measures rows. A server starts before its first row and runs until its last one, so that it stays warm."""
 
+    def __init__(
+        self, options: argparse.Namespace, folder: Path, makers: Mapping[str, Maker], saved: Mapping[str, Result]
+    ) -> None:
+        self.found: dict[str, Result] = {}
+        self._options = options
+        self._folders = (folder / str(number) for number in itertools.count(1))
+        self._makers = makers
+        self._saved = saved
+        self._running: dict[tuple[str, int], Any] = {}
+        """The servers by their column and their number of brokers."""
+        self._began = time.monotonic()
 
-def _start_killed(system: KafkaSystem) -> float:
-    fill(system.bootstrap)
-    system.kill()
-    return system.start()
+    def measure(self, chosen: Sequence[Row]) -> None:
+        options = self._options
+        try:
+            for place, row in enumerate(chosen):
+                needed = {(name, later.brokers) for later in chosen[place:] for name in self._columns(later)}
+                self._stop([key for key in self._running if key not in needed])
+                left_s = 60 * options.minutes - (time.monotonic() - self._began)
+                plan = budget.plan(
+                    chosen[place:], left_s, options.seconds, options.rounds, lambda one: len(self._columns(one))
+                )
+                if plan is None:
+                    self._say(f"{row.name}: no time is left; --missing measures it later")
+                    continue
+                if options.quick and plan.warm_s:
+                    plan = plan._replace(warm_s=0.0)
+                self._say(f"row {place + 1} of {len(chosen)}, {row.name}: {row.title}")
+                self.found[row.name] = self._measure(row, plan)
+                results.save(options.json, {**self._saved, **self.found})
+        finally:
+            self._stop(list(self._running))
 
+    def _columns(self, row: Row) -> list[str]:
+        """Only the rows of `QUEUES` do not need Kafka's protocol."""
+        other_protocols = {kind.name for kind in OTHERS.values() if kind is not ApacheKafka}
+        return [name for name in self._makers if row.table == QUEUES or name not in other_protocols]
 
-def _add_memory(table: Table, name: str, title: str, systems: Mapping[str, System]) -> None:
-    table.add(name, title, {column: [system.resident_mb()] for column, system in systems.items()})
+    def _measure(self, row: Row, plan: Plan) -> Result:
+        series: dict[str, Series] = {}
+        ready, versions = {}, {}
+        with ExitStack() as stack:
+            for name in self._columns(row):
+                try:
+                    server = self._server(name, row.brokers)
+                    versions[name] = server.version()
+                    if row.fsync or row.tls:
+                        server = stack.enter_context(server.variant(row.fsync, tls=row.tls))
+                    ready[name] = server
+                except Exception as error:  # noqa: BLE001  # whatever keeps one server from starting, the run continues
+                    series[name] = Series(error=str(error))
+            series |= compare(row.load, row.figures[0], ready, plan, partial(self._report, row))
+        for name, one in series.items():
+            if one.error is not None:
+                self._say(f"  {name} FAILED: {one.error}")
+                if not self._answers(self._running.get((name, row.brokers))):
+                    self._stop([(name, row.brokers)])  # the next row starts a new one
+            elif one.steady is False:
+                self._say(f"  {name} was not steady after {len(one.warm_up)} turns of warm-up")
+        versions["librdkafka"] = librdkafka.version()
+        today = dt.datetime.now(dt.UTC).date().isoformat()
+        ordered = {name: series[name] for name in self._columns(row)}
+        return Result(
+            row.figures[0], today, results.machine(), versions, self._options.fsync, self._options.seconds, ordered
+        )
 
+    def _server(self, name: str, brokers: int) -> Any:
+        if (name, brokers) not in self._running:
+            self._say(f"  {name} starts")
+            server = self._running[name, brokers] = self._makers[name](next(self._folders), brokers)
+            server.start()
+        return self._running[name, brokers]
 
-def _after_sync(row: Row) -> Row:
-    """What the last load left in the page cache must not be charged to this one."""
+    @staticmethod
+    def _answers(server: Any) -> bool:
+        """A broker that still answers is kept after a failure, because a new one would be cold."""
+        return isinstance(server, servers.Brokers) and server.answers()
 
-    def measure(system: System, seconds: float) -> object:
-        os.sync()
-        return row.measure(system, seconds)
+    def _stop(self, keys: Sequence[tuple[str, int]]) -> None:
+        for key in keys:
+            if (server := self._running.pop(key, None)) is not None:
+                server.stop()
+                shutil.rmtree(server.folder, ignore_errors=True)
 
-    return row._replace(measure=measure)
+    def _report(self, row: Row, name: str, phase: str, sample: Sample) -> None:
+        figure = f"{tables.shown(sample.figure(row.figures[0])):>9} {row.figures[0]}"
+        used = {
+            "broker": sample.server_s,
+            "compiler": sample.compiler_s,
+            "client": sample.client_s,
+            "others": sample.other_s,
+        }
+        cores = ", ".join(f"{who} {seconds / sample.seconds:.2f}" for who, seconds in used.items())
+        self._say(f"  {name:15}{phase:8}{figure}; cores: {cores}")
+
+    def _say(self, text: str) -> None:
+        minutes, seconds = divmod(int(time.monotonic() - self._began), 60)
+        print(f"{minutes:2}:{seconds:02} {text}", flush=True)
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

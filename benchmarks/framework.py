@@ -1,5 +1,7 @@
 """What the benchmarks share: their options, the choice of rows, the rounds, the table, and the JSON file.
 
+Servers are compared by `tautolog.experiments.systems.harness`; `Table` is for work in this process.
+
 A figure is the median of its rounds. The systems of a comparison take turns in changing order, so that a machine whose speed changes
 favours none. A ratio is Tautolog's figure divided by that of a peer in the same run.
 """

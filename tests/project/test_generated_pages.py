@@ -5,6 +5,8 @@ from importlib import import_module
 
 import click
 import pytest
+from benchmarks import publish
+from benchmarks.brokers import results
 from tools import api_reference, cli_reference, markdown, pages, python_reference
 
 from tautolog.cli.main import tautolog
@@ -14,6 +16,13 @@ from tautolog.core import api
 def test_pages_are_current():
     stale = [name for name, text in pages.render().items() if (pages.DOCS / name).read_text(encoding="utf-8") != text]
     assert stale == [], "run python -m tools"
+
+
+@pytest.mark.parametrize("page", publish.PAGES, ids=lambda page: page.name)
+def test_tables_of_brokers_are_those_of_the_published_results(page):
+    text = page.read_text(encoding="utf-8")
+    assert publish.MARKED.search(text)
+    assert publish.render(text, results.load(publish.PUBLISHED)) == text
 
 
 def test_docs_hold_no_data_of_the_models():

@@ -6,6 +6,10 @@ import re
 from pathlib import Path
 
 import pytest
+from benchmarks import publish
+from benchmarks.brokers import results, tables
+from benchmarks.brokers.rows import ONE, rows
+from benchmarks.framework import OURS
 
 ROOT = Path(__file__).parents[2]
 EVIDENCE = (ROOT / "docs/explanation/evidence.md").read_text(encoding="utf-8")
@@ -59,6 +63,9 @@ def test_figures_in_the_docs_are_correct(text, sentence, counted):
 
 def test_headline_figures_are_those_of_the_benchmarks():
     start, memory = re.search(r"starts in (\S+ s) and needs (\d+) MB", README).groups()
-    benchmarks = (ROOT / "docs/explanation/benchmarks.md").read_text(encoding="utf-8")
-    assert f"{start} for Tautolog" in benchmarks
-    assert re.search(rf"^\| Tautolog \| \d+\.\d+\.\d+ \|.* {memory} \|$", benchmarks, re.MULTILINE)
+    published = results.load(publish.PUBLISHED)
+    if "start" not in published:
+        pytest.skip("the start is not measured")
+    one_broker = [row for row in rows() if row.table == ONE]
+    assert float(start.removesuffix(" s")) == pytest.approx(published["start"].series[OURS].spread("s").median, rel=0.1)
+    assert int(memory) == pytest.approx(tables.largest_memory_mb(one_broker, published, OURS), rel=0.1)

@@ -189,14 +189,14 @@ class Program(Process):
             log.seek(self._log_begin)
             return " ".join(log.read().decode(errors="replace").splitlines()[-LOG_LINES:]).strip()
 
-    def resident_mb(self) -> float:
-        """Return the resident memory of all processes in its session, in MB. It needs Linux."""
-        total = 0.0
+    def pids(self) -> list[int]:
+        """Return the ids of all processes in its session. It needs Linux."""
+        found = []
         for entry in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):
                 if os.getsid(int(entry.name)) == self.pid:
-                    total += resident_mb(int(entry.name))
-        return total
+                    found.append(int(entry.name))
+        return found
 
 
 class Fork(Process):

@@ -12,9 +12,8 @@ from support.served import TIMEOUT_S
 
 ROOT = Path(__file__).parents[3]
 TABLES = {  # the arguments, and the number of lines
-    "benchmarks": ("--seconds 0.02 --without apachekafka redis nats rabbitmq", 14),
+    "benchmarks": ("--seconds 0.02 --alone --only single delay consume-1kb tls queues-read three-1mb", 6),
     "benchmarks.checkers": ("--scale 0.002 --only cas-worst queue log-memory log-file kafka-memory edn", 6),
-    "benchmarks.cluster": ("--seconds 0.05 --without-kafka --only produce-16kb latency-p50 transactions", 6),
     "benchmarks.core_path": ("--seconds 0.001 --profile", 11),
     "benchmarks.metrics": ("--starts 1 --only small pipelined", 2),
     "benchmarks.model": ("--only conform-idempotence", 1),
@@ -56,7 +55,7 @@ def test_benchmark_measures_its_rows(module, tmp_path):
 @pytest.mark.parametrize(
     ("module", "arguments", "lines"),
     [
-        ("benchmarks.cluster", "--seconds 0.05 --without-kafka", 17),
+        ("benchmarks", "--seconds 0.02 --alone", 27),
         ("benchmarks.checkers", "--scale 0.002 --only CAS same queue log-memory log-file Kafka edn", 11),
         ("benchmarks.worker", "--messages 200 --only faststream --profile", 1),
     ],

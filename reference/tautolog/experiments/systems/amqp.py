@@ -40,6 +40,7 @@ class AmqpClient(Client):
         self._ask(commands.Channel.Open())
         self._ask(commands.Queue.Declare(queue=self.queue, durable=True, arguments={"x-queue-type": "stream"}))
         self._ask(commands.Confirm.Select())
+        self._delivered = 0
         self._all_until = 0
         self._single: set[int] = set()
 
@@ -67,14 +68,25 @@ class AmqpClient(Client):
         return self._all_until + len(self._single) - before, data[used:]
 
     def read(self, count: int) -> None:
-        """Read as a new consumer, which acknowledges each page."""
+        """Read as a new consumer."""
+        self._consume("first", count)
+
+    def _stored(self, expected: int) -> int:
+        """RabbitMQ counts the messages of a stream only every few seconds. So read the last one; that fails if it is missing."""
+        return expected - 1 + self._consume(expected - 1, 1)
+
+    def _consume(self, offset: str | int, count: int) -> int:
+        """Read at least `count` messages, acknowledge each page, and return their number."""
         self._ask(commands.Basic.Qos(prefetch_count=2 * PAGE))
-        first_offset: dict[str, Any] = {"x-stream-offset": "first"}
-        self._ask(commands.Basic.Consume(queue=self.queue, consumer_tag="reader", arguments=first_offset))
+        start: dict[str, Any] = {"x-stream-offset": offset}
+        self._ask(commands.Basic.Consume(queue=self.queue, consumer_tag="reader", arguments=start))
         came = 0
         while came < count:
             came += self._await_messages(min(PAGE, count - came))
-            self._socket.sendall(marshal(commands.Basic.Ack(came, multiple=True), CHANNEL))
+            self._socket.sendall(marshal(commands.Basic.Ack(self._delivered + came, multiple=True), CHANNEL))
+        self._delivered += came
+        self._ask(commands.Basic.Cancel(consumer_tag="reader"))
+        return came
 
     def delete(self) -> None:
         """Delete the stream."""

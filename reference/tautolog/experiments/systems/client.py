@@ -28,6 +28,8 @@ class Client(ABC):
 
     behind: bytes = b"\r\n"
     """The bytes after the value of each message in this protocol."""
+    in_request: int = 1
+    """The messages in one request."""
 
     def __init__(self, port: int, queue: str, size: int = 100, together: int = 1) -> None:
         self.queue = queue
@@ -69,7 +71,16 @@ class Client(ABC):
 
     @abstractmethod
     def read(self, count: int) -> None:
-        """Read the first `count` messages of the queue."""
+        """Read the `count` messages of the queue from its begin."""
+
+    @abstractmethod
+    def _stored(self, expected: int) -> int:
+        """Ask the server how many messages the queue has."""
+
+    def check_stored(self, count: int) -> None:
+        """Raise `OSError` unless the queue has the `count` messages that the server has confirmed."""
+        if (stored := self._stored(count)) != count:
+            raise OSError(f"{count} messages were confirmed, but the queue has {stored}")
 
     @abstractmethod
     def delete(self) -> None:
@@ -94,10 +105,6 @@ class Client(ABC):
                 return done, time.perf_counter() - began
             confirmed, rest = self._confirmed(rest + self._receive())
             done += confirmed
-
-    def latencies(self, count: int) -> list[float]:
-        """Send `count` messages one at a time. Return the milliseconds until each confirmation, sorted."""
-        return sorted(1000 * self.produce(1, count=1)[1] for _ in range(count))
 
     def _receive(self) -> bytes:
         return self._complete(self._input.read1(1 << 20), 1)

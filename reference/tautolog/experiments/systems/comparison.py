@@ -1,15 +1,12 @@
 """Experiment `systems`: measures the message queues on this machine in turn, with the same load.
 
 Each system runs as one process with its data in files. It confirms a message when the operating system has it, and does
-not wait for the disk. The load comes from one connection with prepared bytes (`client`). A figure is the best of
-`ROUNDS` rounds, because other programs can only make a round slower. The memory is the maximum of all rounds.
+not wait for the disk. `loads` has the loads, and `harness` the method. A figure is the median of `PLAN.rounds` turns.
 """
 
 from __future__ import annotations
 
-import os
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -17,7 +14,9 @@ from typing import Any, Final, NamedTuple
 
 from tautolog.experiments.charts import Bars, draw_bars
 from tautolog.experiments.experiment import Experiment, Row, Settings
-from tautolog.experiments.systems.kafka import ApacheKafka, Tautolog
+from tautolog.experiments.systems import loads
+from tautolog.experiments.systems.harness import Load, Plan, Series, Spread, compare
+from tautolog.experiments.systems.kafka import FOR_MEASUREMENTS, ApacheKafka, Tautolog
 from tautolog.experiments.systems.nats import Nats
 from tautolog.experiments.systems.rabbitmq import RabbitMQ
 from tautolog.experiments.systems.redis import Redis
@@ -25,85 +24,78 @@ from tautolog.experiments.systems.system import System
 
 SYSTEM: Final = "system"
 SYSTEMS: Final[dict[str, type[System]]] = {kind.name: kind for kind in (Tautolog, ApacheKafka, Redis, RabbitMQ, Nats)}
-ROUNDS: Final = 4
-MESSAGES: Final = 30_000
-"""Messages of 1 KB that are written and read in each round."""
+PLAN: Final = Plan(seconds=1.5, rounds=3, warm_s=45.0)
+LOADS: Final[dict[str, tuple[Load, str]]] = {
+    "requests_per_s": (loads.requests, "requests/s"),  # first, because many small requests warm Java fastest
+    "latency_us": (loads.latency, "p50, µs"),
+    "write_mb_per_s": (loads.write, "MB/s"),
+    "read_mb_per_s": (loads.read, "MB/s"),
+}
+"""The load behind each column, and the name of its figure."""
 
 
 class Figure(NamedTuple):
-    """One column: its heading, how to combine its rounds, and which system is the best."""
+    """One column: its heading, and which system is the best."""
 
     title: str
-    of_rounds: Callable[..., Any]
     of_systems: Callable[..., Any]
     skill: str
 
 
 FIGURES: Final = {
-    "write_mb_per_s": Figure("write, MB/s", max, max, "writing"),
-    "read_mb_per_s": Figure("read, MB/s", max, max, "reading"),
-    "requests_per_s": Figure("requests/s", max, max, "requests with one message"),
-    "latency_us": Figure("latency, µs", min, min, "latency"),
-    "memory_mb": Figure("memory, MB", max, min, "memory"),
+    "write_mb_per_s": Figure("write, MB/s", max, "writing"),
+    "read_mb_per_s": Figure("read, MB/s", max, "reading"),
+    "requests_per_s": Figure("requests/s", max, "requests with one message"),
+    "latency_us": Figure("latency, µs", min, "latency"),
+    "memory_mb": Figure("memory, MB", min, "memory"),
 }
-
-
-def measure(system: System, number: int) -> dict[str, float]:
-    """Run one round with new queues. They are deleted at the end, because this makes some systems wait for the disk."""
-    os.sync()  # what the last system wrote is not charged to this one
-    with (
-        system.connect(f"small-{number}", size=100) as small,
-        system.connect(f"large-{number}", size=1000, together=16) as large,
-    ):
-        requests, requests_s = small.produce(100, seconds=0.5)
-        latencies = small.latencies(500)
-        count, write_s = large.produce(32, count=MESSAGES)
-        began = time.perf_counter()
-        large.read(count)
-        read_s = time.perf_counter() - began
-        memory_mb = system.resident_mb()
-        small.delete()
-        large.delete()
-    return {
-        "write_mb_per_s": count / write_s / 1000,
-        "read_mb_per_s": count / read_s / 1000,
-        "requests_per_s": requests / requests_s,
-        "latency_us": 1000 * latencies[len(latencies) // 2],
-        "memory_mb": memory_mb,
-    }
-
-
-def warm(system: System) -> None:
-    """Send load before the first round, if the system needs that."""
-    end = time.monotonic() + system.warm_s
-    while time.monotonic() < end:
-        measure(system, 0)
+DETAILS: Final = ("spread_percent", "cpu_s_per_gb", "cpu_s_per_million_requests", "steady")
 
 
 def run(combinations: Sequence[Settings]) -> Iterator[Row]:
     """Start the systems and measure them in turn. A missing or failing system gets a row with the reason."""
     names = [settings[SYSTEM] for settings in combinations]
     missing = {name: reason for name in names if (reason := SYSTEMS[name].missing())}
-    rounds: dict[str, list[dict[str, float]]] = {name: [] for name in names}
+    found: dict[str, dict[str, Series]] = {name: {} for name in names}
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="tautolog-systems-", ignore_cleanup_errors=True)))
-        systems = {name: SYSTEMS[name](folder / str(place)) for place, name in enumerate(names)}
-        for turn in range(ROUNDS + 1):
-            for name in [name for name in names if name not in missing]:
+        systems = {}
+        for place, name in enumerate(names):
+            if name not in missing:
                 try:
-                    if turn:
-                        rounds[name].append(measure(systems[name], turn))
-                    else:
-                        warm(stack.enter_context(systems[name]))
+                    systems[name] = stack.enter_context(_system(SYSTEMS[name], folder / str(place)))
                 except OSError as error:
                     missing[name] = str(error)
+        for key, (load, figure) in LOADS.items():
+            working = {name: system for name, system in systems.items() if name not in missing}
+            for name, series in compare(load, figure, working, PLAN).items():
+                found[name][key] = series
+                if series.error is not None:
+                    missing[name] = series.error
     for name in names:
-        row: Row = {SYSTEM: name, "version": None, **dict.fromkeys(FIGURES), "missing": missing.get(name)}
+        row: Row = {SYSTEM: name, **dict.fromkeys(("version", *FIGURES, *DETAILS)), "missing": missing.get(name)}
         if name not in missing:
-            row["version"] = SYSTEMS[name].version()
-            for key, figure in FIGURES.items():
-                row[key] = _rounded(figure.of_rounds(one[key] for one in rounds[name]))
+            row |= {"version": SYSTEMS[name].version(), **_summary(found[name])}
         yield row
+
+
+def _system(kind: type[System], folder: Path) -> System:
+    return ApacheKafka(folder, settings=FOR_MEASUREMENTS) if kind is ApacheKafka else kind(folder)
+
+
+def _summary(found: Mapping[str, Series]) -> Row:
+    """The medians of one system. `spread_percent` is the widest range of the turns of a figure, in percent of its median."""
+    spreads = {key: found[key].spread(figure) for key, (_, figure) in LOADS.items()}
+    per_gb = [1e9 * turn.server_s / turn.work.payload_bytes for turn in found["write_mb_per_s"].turns]
+    per_million = [1e6 * turn.server_s / turn.work.requests for turn in found["requests_per_s"].turns]
+    return {
+        **{key: _rounded(spread.median) for key, spread in spreads.items()},
+        "memory_mb": _rounded(max(turn.memory_mb for turn in found["read_mb_per_s"].turns)),
+        "spread_percent": round(max(100 * (one.high - one.low) / one.median for one in spreads.values())),
+        "cpu_s_per_gb": _rounded(Spread.of(per_gb).median),
+        "cpu_s_per_million_requests": _rounded(Spread.of(per_million).median),
+        "steady": all(series.steady is not False for series in found.values()),
+    }
 
 
 def _rounded(value: float) -> float | None:
@@ -129,6 +121,11 @@ def advise(rows: Sequence[Row]) -> list[str]:
             winner = FIGURES[key].of_systems(measured, key=lambda row, key=key: row[key])
             best.setdefault(winner[SYSTEM], []).append(FIGURES[key].skill)
         advice += [f"{name} had the best result for: {', '.join(skills)}." for name, skills in best.items()]
+    advice += [
+        f"{row[SYSTEM]} still became faster when its warm-up ended, so its figures may be too low."
+        for row in measured
+        if not row["steady"]
+    ]
     return advice + [f"{row[SYSTEM]} was not measured: {row['missing']}" for row in rows if row["missing"]]
 
 
@@ -153,7 +150,11 @@ EXPERIMENT: Final = Experiment(
     title="How fast are the message queues on this machine?",
     axes={SYSTEM: tuple(SYSTEMS)},
     measure_all=run,
-    columns={"version": "version", **{key: figure.title for key, figure in FIGURES.items()}},
+    columns={
+        "version": "version",
+        **{key: figure.title for key, figure in FIGURES.items()},
+        "spread_percent": "spread, %",
+    },
     none="-",
     advise=advise,
     draw=draw,

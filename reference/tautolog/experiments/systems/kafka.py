@@ -60,6 +60,16 @@ DELETE_TOPICS: Final = api_keys.DELETE_TOPICS, 5
 API_VERSIONS: Final = api_keys.API_VERSIONS, 0
 """The API key and the version of each request."""
 FETCH_BYTES: Final = 1 << 22
+FOR_MEASUREMENTS: Final = {
+    # The kernel sizes the buffers of sockets, as it does for the other systems. Kafka's defaults are 64 to 100 KB.
+    "socket.send.buffer.bytes": "-1",
+    "socket.receive.buffer.bytes": "-1",
+    "replica.socket.receive.buffer.bytes": "-1",
+    # The files of a deleted topic go at once. By default they stay for a minute, and would be written to the disk in later turns.
+    "log.segment.delete.delay.ms": "100",
+    "log.initial.task.delay.ms": "100",
+}
+"""The settings of Apache Kafka in a comparison."""
 
 
 class KafkaClient(Client):
@@ -84,6 +94,7 @@ class KafkaClient(Client):
             time.sleep(0.01)  # the partition has no leader yet
 
     def _encode(self) -> bytes:
+        self.in_request = self.together
         self._batch = bytes(build([(None, self.value)] * self.together, timestamp=time.time_ns() // 1_000_000))
         data = TopicProduceData(name=self.queue, partition_data=[PartitionProduceData(0, self._batch)])
         return _request(PRODUCE, ProduceRequest(acks=-1, timeout_ms=10_000, topic_data=[data]))
@@ -111,6 +122,9 @@ class KafkaClient(Client):
             if found.error_code or not batches:
                 raise OSError(f"there are no messages at offset {offset}: error {found.error_code}")
             offset += batches * self.together
+
+    def _stored(self, expected: int) -> int:
+        return int(self._fetch(expected - 1).high_watermark)
 
     def delete(self) -> None:
         """Delete the topic."""
@@ -167,7 +181,7 @@ class ApacheKafka(KafkaSystem):
     program = "java"
     install = "apt-get install openjdk-17-jre-headless maven"
     start_s = 240.0
-    warm_s = 15.0
+    compiles = True
 
     def __init__(
         self,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from typing import Any
 
 from tautolog.experiments.systems.client import PAGE, Client
 from tautolog.experiments.systems.system import System
@@ -14,13 +15,14 @@ class NatsClient(Client):
     def _publish(self, subject: str, body: bytes) -> bytes:
         return b"PUB %s to-%s %d\r\n%s\r\n" % (subject.encode(), self.queue.encode(), len(body), body)
 
-    def _ask(self, call: str, **body: object) -> None:
-        self._socket.sendall(self._publish(f"$JS.API.{call}", json.dumps(body).encode()))
+    def _ask(self, call: str, **body: object) -> Any:
+        self._socket.sendall(self._publish(f"$JS.API.{call}", json.dumps(body).encode() if body else b""))
         while (head := self._input.readline().split()) == [b"PING"]:
             self._socket.sendall(b"PONG\r\n")
         answer = self._exactly(int(head[-1]) + 2) if head[:1] == [b"MSG"] else b""
         if not answer or b'"error"' in answer:
             raise OSError(f"NATS: {(answer or b' '.join(head)).decode()}")
+        return json.loads(answer)
 
     def _create(self) -> None:
         self._input.readline()
@@ -46,6 +48,10 @@ class NatsClient(Client):
             pull = f"$JS.API.CONSUMER.MSG.NEXT.{self.queue}.reader"
             self._socket.sendall(self._publish(pull, b'{"batch":%d}' % page))
             self._await_messages(page)
+        self._ask(f"CONSUMER.DELETE.{self.queue}.reader")
+
+    def _stored(self, expected: int) -> int:  # noqa: ARG002  # NATS knows the length
+        return int(self._ask(f"STREAM.INFO.{self.queue}")["state"]["messages"])
 
     def delete(self) -> None:
         """Delete the stream."""
@@ -65,4 +71,7 @@ class Nats(System):
         return NatsClient(self.port, queue, size, together)
 
     def _command(self) -> list[str]:
-        return [self.find() or "", "-a", "127.0.0.1", "-p", str(self.port), "-js", "-sd", str(self.folder)]
+        config = self.folder / "nats.conf"
+        config.write_text('ping_interval: "24h"\n', encoding="utf-8")  # the client answers no ping under load
+        listen = ["-a", "127.0.0.1", "-p", str(self.port)]
+        return [self.find() or "", "-c", str(config), *listen, "-js", "-sd", str(self.folder)]

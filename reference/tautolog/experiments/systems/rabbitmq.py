@@ -45,8 +45,10 @@ class RabbitMQ(System):
 
     @classmethod
     def version(cls) -> str:
-        """The version in the name of its folder, because Erlang takes seconds to start."""
-        found = re.search(r"\d+(\.\d+)+", str(Path(cls.find() or "").resolve()))
+        """The version in the name of its main plugin or its folder, because Erlang takes seconds to start."""
+        script = Path(cls.find() or "").resolve()
+        plugin = next(script.parent.parent.glob("plugins/rabbit-[0-9]*"), None)
+        found = re.search(r"\d+(\.\d+)+", plugin.name if plugin else str(script))
         return found[0] if found else "unknown"
 
     def connect(self, queue: str, size: int = 100, together: int = 1) -> AmqpClient:

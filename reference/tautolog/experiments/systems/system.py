@@ -34,8 +34,8 @@ class System(ABC):
     """Whether it has a setting for `fsync="always"`."""
     start_s: ClassVar[float] = 60.0
     """It has failed if it does not answer after so long."""
-    warm_s: ClassVar[float] = 0.0
-    """So much load makes it fast: a Java virtual machine compiles what it runs often."""
+    compiles: ClassVar[bool] = False
+    """Whether load makes it faster: a Java virtual machine compiles what it runs often."""
 
     def __init__(self, folder: Path, fsync: str = "never") -> None:
         self.folder = folder
@@ -109,10 +109,9 @@ class System(ABC):
         if self.process is not None:
             self.process.end(seconds=20)
 
-    def resident_mb(self) -> float:
-        """The resident memory of all its processes in MB."""
-        assert self.process is not None
-        return self.process.resident_mb()
+    def pids(self) -> list[int]:
+        """The ids of its processes."""
+        return [] if self.process is None else self.process.pids()
 
     def __enter__(self) -> Self:
         self.start()

@@ -64,7 +64,7 @@ def test_a_refused_message_is_not_counted(kind, answer):
 
 def row(system, write, latency, missing=None):
     figures = dict.fromkeys(comparison.FIGURES, 100) | {"write_mb_per_s": write, "latency_us": latency}
-    return {"system": system, "version": "1.0", **figures, "missing": missing}
+    return {"system": system, "version": "1.0", **figures, "steady": system != "B", "missing": missing}
 
 
 def test_advice_and_chart_follow_the_rows():
@@ -72,6 +72,7 @@ def test_advice_and_chart_follow_the_rows():
     advice = comparison.advise(rows)
     assert advice[0].startswith("A wrote 20,000 messages of 1 KB a second, the others more.")
     assert "B had the best result for: writing." in advice
+    assert advice[-2].startswith("B still became faster when its warm-up ended")
     assert advice[-1] == "C was not measured: c is not installed: apt-get install c"
     texts = [element.text for element in ET.fromstring(comparison.draw(rows)).iter() if element.tag.endswith("text")]
     assert {"A 1.0", "B 1.0", "latency, µs"} <= set(texts)

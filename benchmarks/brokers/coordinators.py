@@ -1,6 +1,6 @@
 """The loads that need a coordinator: transactions, a rebalance of KIP-848, and a share group.
 
-Each load begins its measurement when the coordinator works. It raises an error if the result is wrong.
+Each turn begins its measurement when the coordinator works. It raises an error if the result is wrong.
 """
 
 from __future__ import annotations
@@ -11,7 +11,9 @@ from contextlib import ExitStack, closing
 from confluent_kafka import Producer, ShareConsumer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
-from benchmarks import librdkafka, raw
+from benchmarks.brokers import librdkafka
+from benchmarks.brokers.servers import Brokers
+from benchmarks.brokers.topics import Connection, new_topic, wait_for
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import api_keys
 from tautolog.core.messages.consumer_group_heartbeat import (
@@ -19,33 +21,41 @@ from tautolog.core.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequestTopicPartitions,
 )
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.experiments.systems.client import TIMEOUT_S
+from tautolog.experiments.systems.harness import Meter, Work, without_preparation
 
-TIMEOUT_S = 120.0
 FIND_COORDINATOR, HEARTBEAT = (api_keys.FIND_COORDINATOR, 3), (api_keys.CONSUMER_GROUP_HEARTBEAT, 1)
 STARTING = {ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR}
 RETRY_S = 0.1
+SHARED_PER_S = 200_000
+"""The records for the share group, for each second of a turn."""
 
 
-def transactions(bootstrap: str, topic: str, *, partitions: int, records: int, seconds: float) -> float:
-    """One producer commits transactions with records of 100 bytes. Return the transactions in a second."""
-    producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": topic, "log_level": 0})
-    producer.init_transactions(TIMEOUT_S)
+@without_preparation
+def transactions(brokers: Brokers, seconds: float, meter: Meter) -> Work:
+    """One producer commits transactions with 100 records of 100 bytes in 3 partitions."""
+    with new_topic(brokers, 3) as topic:
+        producer = Producer({"bootstrap.servers": brokers.bootstrap, "transactional.id": topic.name, "log_level": 0})
+        producer.init_transactions(TIMEOUT_S)
 
-    def commit() -> None:
-        producer.begin_transaction()
-        for number in range(records):
-            producer.produce(topic, bytes(100), partition=number % partitions)
-        producer.commit_transaction(TIMEOUT_S)
+        def commit() -> None:
+            producer.begin_transaction()
+            for number in range(100):
+                producer.produce(topic.name, bytes(100), partition=number % 3)
+            producer.commit_transaction(TIMEOUT_S)
 
-    commit()
-    count, began = 0, time.perf_counter()
-    while (took := time.perf_counter() - began) < seconds:
         commit()
-        count += 1
-    return count / took
+        with meter:
+            count, began = 0, time.perf_counter()
+            while (took := time.perf_counter() - began) < seconds or not count:
+                commit()
+                count += 1
+        offsets = (1 + count) * (100 + 3)  # each partition gets a marker
+        wait_for(lambda: topic.count() == offsets, TIMEOUT_S, lambda: f"{topic.count()} of {offsets} offsets exist")
+    return Work(100 * count, 100 * 100 * count, figures={"transactions/s": count / took})
 
 
-class Member(raw.Topic):
+class Member(Connection):
     """A member of a consumer group that reads nothing. The group has the name of the topic."""
 
     def __init__(self, address: str, topic: str, number: int) -> None:
@@ -89,18 +99,21 @@ class Member(raw.Topic):
         )
 
 
-def rebalance(bootstrap: str, topic: str, *, partitions: int, members: int) -> float:
-    """One member has all partitions, and the others join at once. Return the seconds until all have an equal part.
+@without_preparation
+def rebalance(brokers: Brokers, _seconds: float, meter: Meter) -> Work:
+    """One member has 100 partitions, and 49 others join at once. It ends when all have an equal part.
 
     The members send heartbeats without a pause. With real consumers, the figure would show only the heartbeat interval.
     """
-    _configure_group(bootstrap, topic, "consumer.assignment.interval.ms", "0")
-    with Member(bootstrap.partition(",")[0], topic, 0) as member:
-        coordinator = member.find_coordinator()
-    with ExitStack() as stack:
-        group = [stack.enter_context(Member(coordinator, topic, number)) for number in range(members)]
-        _balance(group[:1], partitions)
-        return _balance(group, partitions)
+    with new_topic(brokers, 100) as topic, ExitStack() as stack:
+        _configure_group(brokers.bootstrap, topic.name, "consumer.assignment.interval.ms", "0")
+        with Member(brokers.bootstrap.partition(",")[0], topic.name, 0) as member:
+            coordinator = member.find_coordinator()
+        group = [stack.enter_context(Member(coordinator, topic.name, number)) for number in range(50)]
+        _balance(group[:1], topic.partitions)
+        with meter:
+            took = _balance(group, topic.partitions)
+    return Work(figures={"ms": 1000 * took})
 
 
 def _balance(group: list[Member], partitions: int) -> float:
@@ -116,14 +129,22 @@ def _balance(group: list[Member], partitions: int) -> float:
     return time.perf_counter() - began
 
 
-def share(bootstrap: str, topic: str, *, count: int) -> float:
-    """One member gets `count` records of 100 bytes, which are in batches of 100. Return the accepted records in a second."""
-    _configure_group(bootstrap, topic, "share.auto.offset.reset", "earliest")
-    settings = {"acks": "all", "batch.num.messages": "100"}
-    librdkafka.produce(bootstrap, topic, size=100, seconds=0, ahead=20_000, settings=settings, count=count)
+@without_preparation
+def share(brokers: Brokers, seconds: float, meter: Meter) -> Work:
+    """One member accepts records of 100 bytes, which are in batches of 100."""
+    count = max(10_000, int(SHARED_PER_S * seconds))
+    with new_topic(brokers) as topic:
+        _configure_group(brokers.bootstrap, topic.name, "share.auto.offset.reset", "earliest")
+        with librdkafka.Producer(brokers.bootstrap, topic.name, 100, {"batch.num.messages": "100"}) as producer:
+            producer.run(count, 20_000)
+        accepted = _accept(brokers.bootstrap, topic.name, count, seconds, meter)
+    return Work(accepted, 100 * accepted)
+
+
+def _accept(bootstrap: str, topic: str, count: int, seconds: float, meter: Meter) -> int:
     with closing(ShareConsumer({"bootstrap.servers": bootstrap, "group.id": topic, "log_level": 0})) as consumer:
         consumer.subscribe([topic])
-        deadline = time.perf_counter() + TIMEOUT_S
+        deadline = time.perf_counter() + seconds + TIMEOUT_S
 
         def poll() -> int:
             """Accept the last records, and count the next ones."""
@@ -134,11 +155,12 @@ def share(bootstrap: str, topic: str, *, count: int) -> float:
             return len(messages)
 
         got = first = poll()
-        began = time.perf_counter()
-        while got < count:
-            got += poll()
-        consumer.commit_sync()
-        return (got - first) / (time.perf_counter() - began)
+        with meter:
+            end = time.perf_counter() + seconds
+            while got < count and (got == first or time.perf_counter() < end):
+                got += poll()
+            consumer.commit_sync()
+        return got - first
 
 
 def _configure_group(bootstrap: str, group: str, name: str, value: str) -> None:

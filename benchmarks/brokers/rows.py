@@ -1,0 +1,185 @@
+"""The rows of `python -m benchmarks`, in the order in which they run.
+
+Java compiles a method after some thousand calls. So each group of servers begins with small requests, which reach that number soonest.
+Rows that restart a broker come last, because it is cold afterwards.
+"""
+
+from __future__ import annotations
+
+import signal
+from typing import NamedTuple
+
+from benchmarks.brokers import coordinators, failover, loads
+from tautolog.experiments.systems import loads as queue_loads
+from tautolog.experiments.systems.harness import Load
+
+ONE, THREE, QUEUES = "one-broker", "three-brokers", "queues"
+DELAYS = ("p50, ms", "p99, ms", "p99.9, ms")
+
+
+class Row(NamedTuple):
+    """One load.
+
+    Attributes:
+        table: `ONE`, `THREE`, or `QUEUES`, which all five systems get.
+        figures: what the table shows. The warm-up watches the first one.
+        length: of a turn, as a part of `--seconds`.
+        overhead_s: about the time that a turn needs besides its load. It serves to divide the time of a run.
+        warm_share: its share of the time that is left for warm-ups. With 0 there is no warm-up.
+        optional: no time is kept for it, so it runs only if the other rows leave some.
+        fsync: the sync policy of Tautolog, if it is not that of the run.
+
+    """
+
+    name: str
+    table: str
+    title: str
+    load: Load
+    figures: tuple[str, ...] = ("MB/s",)
+    length: float = 1.0
+    overhead_s: float = 0.6
+    warm_share: float = 1.0
+    optional: bool = False
+    fsync: str | None = None
+    tls: bool = False
+
+    @property
+    def titles(self) -> dict[str, str]:
+        """For `--only`."""
+        return {self.name: f"{self.table}: {self.title}"}
+
+    @property
+    def brokers(self) -> int:
+        return 3 if self.table == THREE else 1
+
+
+def _single(acks: str) -> Load:
+    settings = {"acks": acks, "batch.num.messages": "1", "linger.ms": "0", "max.in.flight": "100"}
+    return loads.produce(100, settings, ahead=2000)
+
+
+def _batches(size: int, batch: int, acks: str) -> Load:
+    settings = {"acks": acks, "batch.size": str(batch), "batch.num.messages": "100000", "linger.ms": "5"}
+    settings["queue.buffering.max.messages"] = "1000000"
+    return loads.produce(size, settings, ahead=max(4000, 16 * batch // size))
+
+
+def _defaults(settings: dict[str, str] | None = None, **more) -> Load:
+    return loads.produce(1000, settings or {}, ahead=90_000, **more)  # by default, the client holds 100,000 records
+
+
+def rows(scale: float = 1.0) -> list[Row]:
+    """`scale` shrinks the data that a load prepares, for a short run."""
+    requests, records = ("requests/s",), ("records/s",)
+    single, delay = "one record of 100 B in a request, 100 under way", "producer to consumer, 1,000 records/s of 1 KB"
+    pause = "longest time without an acknowledgement after"
+    stored = max(1000, int(400_000 * scale))
+    return [
+        Row("single", ONE, single, _single("1"), requests, warm_share=8),
+        Row("produce-16kb", ONE, "batches of 16 KB", _batches(1000, 16_384, "1")),
+        Row("produce-1mb", ONE, "batches of 1 MB, records of 1 KB", _batches(1000, 1_000_000, "1")),
+        Row("produce-100b", ONE, "batches of 1 MB, records of 100 B", _batches(100, 1_000_000, "1"), records),
+        Row("delay", ONE, delay, loads.delay(1000, 1000), DELAYS, warm_share=3),
+        Row("consume-1kb", ONE, "consume, records of 1 KB", loads.consume(1000, stored)),
+        Row("defaults", ONE, "default settings of librdkafka", _defaults()),
+        Row("partitions", ONE, "defaults, 100 partitions", _defaults(partitions=100), overhead_s=1.2, warm_share=2),
+        Row("compression", ONE, "defaults, lz4", _defaults({"compression.type": "lz4"})),
+        Row("tls", ONE, "defaults, TLS", _defaults(tls=True), warm_share=2, tls=True),
+        Row("fsync-interval", ONE, "defaults, and only Tautolog syncs each second", _defaults(), fsync="interval"),
+        Row(
+            "fsync-always",
+            ONE,
+            "batches of 16 KB, synced before the answer",
+            _batches(1000, 16_384, "all"),
+            fsync="always",
+        ),
+        Row(
+            "connections",
+            ONE,
+            "1,000 connections, a request under way on each",
+            loads.connections(1000),
+            requests,
+            overhead_s=1.2,
+        ),
+        Row("queues-requests", QUEUES, single, queue_loads.requests, requests, 0.5, 0.3),
+        Row(
+            "queues-latency",
+            QUEUES,
+            "one record of 100 B at a time",
+            queue_loads.latency,
+            ("p50, µs", "p99, µs"),
+            0.3,
+            0.2,
+        ),
+        Row("queues-write", QUEUES, "write records of 1 KB, 16 at once", queue_loads.write, ("MB/s",), 0.5),
+        Row("queues-read", QUEUES, "read records of 1 KB", queue_loads.read, ("MB/s",), 0.5, 0.4),
+        Row("start", ONE, "start until the first answer", loads.start, ("s",), 0, 2.5, warm_share=0),
+        Row("three-single", THREE, single, _single("all"), requests, overhead_s=1, warm_share=16),
+        Row("three-delay", THREE, delay, loads.delay(1000, 1000), DELAYS, overhead_s=1, warm_share=3),
+        Row(
+            "three-1mb",
+            THREE,
+            "batches of 1 MB, records of 1 KB",
+            _batches(1000, 1_000_000, "all"),
+            overhead_s=1,
+            warm_share=3,
+        ),
+        Row(
+            "three-100b",
+            THREE,
+            "batches of 1 MB, records of 100 B",
+            _batches(100, 1_000_000, "all"),
+            records,
+            overhead_s=1,
+            warm_share=2,
+        ),
+        Row(
+            "transactions",
+            THREE,
+            "transactions of 100 records, one producer",
+            coordinators.transactions,
+            ("transactions/s",),
+            overhead_s=1,
+            optional=True,
+        ),
+        Row(
+            "share",
+            THREE,
+            "share group, one member, records of 100 B",
+            coordinators.share,
+            records,
+            overhead_s=5,
+            optional=True,
+        ),
+        Row(
+            "rebalance",
+            THREE,
+            "rebalance from 1 member to 50 (KIP-848)",
+            coordinators.rebalance,
+            ("ms",),
+            0,
+            3,
+            optional=True,
+        ),
+        Row(
+            "leader-killed",
+            THREE,
+            f"{pause} kill -9 of the leader",
+            failover.leader_ends(signal.SIGKILL),
+            ("s",),
+            0,
+            12,
+            warm_share=0,
+        ),
+        Row(
+            "leader-stopped",
+            THREE,
+            f"{pause} SIGTERM to the leader",
+            failover.leader_ends(signal.SIGTERM),
+            ("s",),
+            0,
+            7,
+            warm_share=0,
+            optional=True,
+        ),
+    ]

@@ -1,0 +1,67 @@
+"""Writes the tables of the docs from saved results: `python -m benchmarks.publish [FILE…]`.
+
+The rows of the files replace those in `benchmarks/brokers/published.json`, a later file those of an earlier one. The tables come from that
+file alone, and a test fails if they differ from it.
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+from benchmarks.brokers import results, tables
+from benchmarks.brokers.results import Result
+from benchmarks.brokers.rows import ONE, QUEUES, THREE, rows
+from benchmarks.framework import OURS
+
+PUBLISHED = Path(__file__).parent / "brokers" / "published.json"
+PAGES = [Path(__file__).parents[1] / "docs/explanation" / name for name in ("benchmarks.md", "benchmark-method.md")]
+MARKED = re.compile(r"(<!-- generated: (\S+) -->\n).*?(<!-- end -->)", re.DOTALL)
+
+
+def render(page: str, published: Mapping[str, Result]) -> str:
+    """Return the text of a page with new tables between its marks."""
+    every = rows()
+    parts = {
+        "conditions": tables.conditions(every, published),
+        "costs": tables.costs(every, published),
+        "warm-ups": tables.warm_ups(every, published),
+    }
+    for table in (ONE, THREE, QUEUES):
+        parts[table] = tables.figures([row for row in every if row.table == table], published)
+    return MARKED.sub(lambda mark: f"{mark[1]}\n{parts[mark[2]]}\n\n{mark[3]}", page)
+
+
+def merge(published: Mapping[str, Result], files: list[Path]) -> dict[str, Result]:
+    """Raises `ValueError` for results that the pages would describe wrongly."""
+    merged = dict(published)
+    for path in files:
+        for name, result in results.load(path).items():
+            if OURS not in result.series or result.fsync != "never":
+                raise ValueError(f"{path}: the row {name} was measured with --commits or --fsync always")
+            merged[name] = result
+    return {row.name: merged[row.name] for row in rows() if row.name in merged}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("python -m benchmarks.publish", description=__doc__)
+    parser.add_argument(
+        "files", nargs="*", type=Path, metavar="FILE", help="by default benchmarks/results/brokers.json"
+    )
+    files = parser.parse_args().files or [results.SAVED]
+    try:
+        results.save(PUBLISHED, merge(results.load(PUBLISHED), files))
+    except (OSError, ValueError) as error:
+        parser.error(str(error))
+    published = results.load(PUBLISHED)
+    for page in PAGES:
+        page.write_text(render(page.read_text("utf-8"), published), "utf-8")
+        print(f"wrote {page}")
+    if lacking := [row.name for row in rows() if row.name not in published or not published[row.name].complete]:
+        print(f"not measured or failed: {' '.join(lacking)}")
+
+
+if __name__ == "__main__":
+    main()
