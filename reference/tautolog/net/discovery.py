@@ -10,9 +10,9 @@ from typing import Any, NoReturn, cast
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.ports import Storage
 from tautolog.core.quorum.discovery import Discovery, Found
+from tautolog.net import clock
 from tautolog.net.calls import Secured
-from tautolog.net.clock import now
-from tautolog.net.node import Fsync, Say
+from tautolog.net.node import Fsync, Now, Say
 from tautolog.net.server import Endpoint, Server
 
 
@@ -40,7 +40,11 @@ class _NoStorage:
 
 
 async def search(
-    make: Callable[[Storage], Discovery], endpoints: Sequence[Endpoint], say: Say, secured: Secured | None
+    make: Callable[[Storage], Discovery],
+    endpoints: Sequence[Endpoint],
+    say: Say,
+    secured: Secured | None,
+    now: Now = clock.now,
 ) -> Found | BaseException | None:
     """Serve until the node has found its cluster. Return None after a signal, or the error that stopped the node."""
     storage = _NoStorage()

@@ -74,12 +74,20 @@ class QuorumTrace:
     def __init__(self) -> None:
         self._voters: dict[int, Voter] = {}
         self._changes: list[Change] = []
+        self._ended = ""
+        """Why the model cannot describe the rest of the run."""
 
     # observing
 
     def observe(self, quorum: Quorum, time_ns: int) -> None:
         """Note what a step of this voter has changed."""
         known = self._voters.setdefault(quorum.node_id, Voter())
+        if known.run is not None and known.run.directory_id != quorum.directory_id:
+            self._ended = self._ended or f"the disk of broker {quorum.node_id} is replaced"
+        if quorum.voters.removed:
+            self._ended = self._ended or "the voters change"
+        if self._ended:
+            return
         if known.run is not quorum:
             known.run = quorum
             self._forget_election(quorum, known)
@@ -200,7 +208,7 @@ class QuorumTrace:
             "Epoch": 1 + max((change.epoch for change in changes), default=0),
             "Offset": max(len(written.selected), 1),
         }
-        reason = f"the quorum has reached epoch {MOST_EPOCHS}" if len(changes) < len(self._changes) else ""
+        reason = f"the quorum has reached epoch {MOST_EPOCHS}" if len(changes) < len(self._changes) else self._ended
         return [{"model": self.model, "bounds": bounds}, *events, *shortened(reason)]
 
 

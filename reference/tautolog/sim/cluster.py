@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from tautolog.core.broker import Broker
 from tautolog.core.node import CONTROLLERS
+from tautolog.core.quorum.discovery import Discovery
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.net.node import Fsync
 from tautolog.sim.clients.admin import Admin
@@ -36,7 +37,8 @@ class Cluster:
 
     `brokers` are their names, or their number: `broker-1`, `broker-2`, and so on. Their node ids begin with 1. All brokers are
     controllers, too, unless `controller` names a separate one. `make_broker` creates the node of each run, with the arguments of
-    `Broker`. It may add a defect, or an observer.
+    `Broker`. It may add a defect, or an observer. With `discovery`, the nodes know only the addresses of the controllers, as with
+    `controller.quorum.bootstrap.servers`.
     """
 
     def __init__(
@@ -48,6 +50,7 @@ class Cluster:
         make_broker: Callable[..., Any] = Broker,
         *,
         controller: str | None = None,
+        discovery: bool = False,
     ) -> None:
         self.world = world
         self._make_broker = make_broker
@@ -62,12 +65,24 @@ class Cluster:
         for name, node_id in (voters | ids).items():
             role = {} if controller is None else {"process.roles": "broker" if name in ids else "controller"}
             make = partial(self._node, node_id, {**(settings or {}), **role})
-            self.processes.append(world.add_server(name, PORT, make, node_port=NODE_PORT, fsync=fsync))
+            process = world.add_server(name, PORT, make, node_port=NODE_PORT, fsync=fsync)
+            if discovery:
+                process.discovery = partial(
+                    Discovery,
+                    chance=world.choices.stream(f"{name}/discovery"),
+                    servers=[(host, NODE_PORT) for host in voters],
+                    node_id=node_id,
+                    controller=name in voters,
+                    cluster_id=None,
+                    new_id=CLUSTER_ID,
+                )
+            self.processes.append(process)
         self.brokers = [process for process in self.processes if process.name in ids]
         self.controllers = [process for process in self.processes if process.name in voters]
         self.bootstrap = [(name, PORT) for name in names]
 
     def _node(self, node_id: int, settings: Mapping[str, str], disk: SimDisk, process: ServerProcess) -> Any:
+        found = [Voter(one, bytes(16), [VoterEndpoint(CONTROLLERS, *at)]) for one, at in process.found_voters.items()]
         return self._make_broker(
             disk,
             self.world.choices.stream(f"{process.host}/chance"),
@@ -77,7 +92,7 @@ class Cluster:
             endpoint=(process.host, PORT),
             node_endpoint=(process.host, NODE_PORT),
             settings=settings,
-            voters=list(self._voters),
+            voters=found or list(self._voters),
             kept_data=process.kept_data,
         )
 

@@ -65,6 +65,7 @@ _OF_BROKERS: Final = {
     "controller-elected": "a candidate has won, and has not committed a record of its epoch yet",
     "controller-active": "a new controller has committed the first record of its epoch",
     "metadata-appended": "the controller has appended records, which are not committed yet",
+    "voters-changed": "a node appends a record with a new set of voters, as the leader or as a follower",
     "broker-fenced": "the controller fences its peer",
     "leader-elected": "a broker learns that it leads a partition in a new epoch",
     "leader-followed": "a broker learns that its peer leads a partition in a new epoch",
@@ -159,6 +160,7 @@ class _Observer:
             (broker.quorum, "become_leader", "controller-elected"),
             (broker, "lead", "controller-active"),
             (broker.quorum, "append", "metadata-appended"),
+            (broker.quorum.log.voters, "add", "voters-changed"),
         ):
             _before(owner, method, partial(self._called, name))
         for coordinator, name in (

@@ -12,8 +12,12 @@ import signal
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from tautolog.core.ports import StorageError, SyncFailed
+from tautolog.core.node import CONTROLLERS, Address
+from tautolog.core.ports import Storage, StorageError, SyncFailed
+from tautolog.core.quorum.discovery import Discovery, Found
+from tautolog.net.addresses import read_voters, write_voters
 from tautolog.net.directory import LAST_RUN, MARKER, Refused, claim, joined, kept_data, stopped_cleanly
+from tautolog.net.discovery import search
 from tautolog.net.node import Fsync, Say
 from tautolog.net.server import DiskTooSlow, Endpoint, Server
 from tautolog.sim.disk import ROOT, SimDisk
@@ -56,6 +60,10 @@ class ServerProcess(Process):
         """Whether the disk has all writes of the last run: it stopped cleanly, or the machine has not lost power since."""
         self.adapt: Callable[[Any, Endpoint, Say], Endpoint] = lambda _node, endpoint, _say: endpoint
         """Changes each listener of each run, for example with `tautolog.sim.listeners.as_configured`."""
+        self.discovery: Callable[[Storage], Discovery] | None = None
+        """If it is set, a process with an empty disk first searches for its cluster. Meanwhile `node` is None."""
+        self.found_voters: dict[int, Address] = {}
+        """The result of that search, from the data directory."""
         self._make = make
         self._limits = self.site.choices.stream(f"disk/{self.host}/limits")
         self._complete_in: str | None = None  # the boot in which the cluster last knew this broker's data
@@ -101,8 +109,15 @@ class ServerProcess(Process):
 
             return Endpoint(name, accept)
 
+        voters = ""
+        if self.discovery is not None and self.disk.system.find(f"{ROOT}/{MARKER}") is None:
+            for_nodes = [endpoint(CONTROLLERS, self.listeners[CONTROLLERS])]
+            found = await search(self.discovery, for_nodes, self.report, None, self.instant)
+            if not isinstance(found, Found):
+                return found
+            voters = write_voters(found.voters)
         try:
-            self._open_directory()
+            self._open_directory(voters)
         except Refused as refusal:
             if not isinstance(refusal.__context__, OSError):
                 raise  # only a fault of the disk may keep a broker from its own data
@@ -120,12 +135,13 @@ class ServerProcess(Process):
             self._stopped_cleanly = self._complete_in == self.disk.system.boot_id()
         return error
 
-    def _open_directory(self) -> None:
+    def _open_directory(self, voters: str) -> None:
         """The steps of `tautolog.net.run`, in its order."""
         disk = self.disk
         disk.close()  # the new process does not know the unsynced writes of the last one
         disk.system.short_every = self._limits.pick(SHORT_CALLS)
-        claim(ROOT, system=disk.system)
+        identity, _ = claim(ROOT, system=disk.system, voters=voters)
+        self.found_voters = {node_id: (host, port) for node_id, host, port in read_voters(identity.voters)}
         disk.open(self._limits.pick(DESCRIPTORS))
         self.kept_data = kept_data(ROOT, disk.system)
         self._check_start()

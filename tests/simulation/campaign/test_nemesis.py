@@ -93,6 +93,12 @@ def test_failover_has_the_event(scene, event):
     assert scene.world.run_for(15_000, lambda: any(fault.on for fault in nemesis.struck))
 
 
+def test_new_disk_changes_the_voters(scene):
+    wipe = Fault(0, "wipe", ("broker-2",), 10)
+    nemesis = scene.nemesis(wipe, Fault(1000, "clock-forward", ("@node",), amount=1, on="voters-changed"))
+    assert scene.world.run_for(5000, lambda: any(fault.on for fault in nemesis.struck))
+
+
 def test_stalled_request_arrives_after_its_repetition(scene):
     options = {"client_id": "p", "linger_ms": 0, "request_timeout_ms": 200, "idempotent": False}
     scene.producer = scene.cluster.start_client("repeating", Producer, **options)

@@ -13,8 +13,10 @@ from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.swarm.features import Feature, draw_mix
 from tautolog.core.protections import Protection
+from tautolog.core.quorum.voters import Voters
 from tautolog.net.node import Fsync
 from tautolog.sim.choices import Seeded
+from tautolog.sim.faults import Fault
 from tautolog_checkers import Outcome
 from tautolog_checkers.guarantees import GUARANTEES, broken_guarantee
 
@@ -49,6 +51,15 @@ def test_known_bug_is_found_and_its_protection_raises_no_alarm(monkeypatch, name
     monkeypatch.setattr(runs, "BasicChecks", lambda: Observer(Fsync(plan.settings["fsync"]), steps.RULES))
     assert run_plan(plan).outcome is Outcome.VIOLATED
     assert run_plan(attrs.evolve(plan, without=())).outcome is Outcome.HOLDS
+
+
+@pytest.mark.nightly
+def test_voter_that_returns_after_its_removal_is_found(monkeypatch):
+    monkeypatch.setattr(Voters, "minus", lambda voters, gone: Voters(one for one in voters if one.voter_id != gone))
+    options = {"mix": draw_mix(Seeded(0), features=[], brokers=3), "plan": [Fault(2000, "remove-voter", ("broker-2",))]}
+    configs = {"controller.quorum.auto.join.enable": "true"}
+    result = runs.Run(Seeded(0), PROFILES["swarm"], None, seed=0, configs=configs, **options).execute()
+    assert "node 2 votes again by itself" in result.verdict.reason
 
 
 def test_checks_change_nothing_in_a_run(monkeypatch):

@@ -83,11 +83,17 @@ def test_no_disk_is_wiped_if_one_replica_can_commit(cluster):
     assert struck(cluster, [(0, "wipe", 2)], **{"min.insync.replicas": "1"}) == []
 
 
+def test_next_disk_is_wiped_only_when_the_last_one_votes(cluster):
+    faults = [(0, "wipe", 2), (1900, "wipe", 3), (6000, "wipe", 1)]
+    assert struck(cluster, faults, run_ms=6010) == ["wipe"] * 2
+    assert [broker.disk.number for broker in cluster.brokers] == [2, 2, 1]
+
+
 def test_wiped_voter_is_replaced(cluster):
-    faults = [(0, "wipe", 2), (2000, "remove-voter", 2), (3000, "add-voter", 2)]
-    struck(cluster, faults, run_ms=2000)
+    faults = [(0, "wipe", 2), (1000, "remove-voter", 2), (5000, "add-voter", 2)]
+    struck(cluster, faults, run_ms=4900)
     assert not cluster.brokers[1].node.quorum.is_voter
-    cluster.world.run_for(2500)
+    cluster.world.run_for(500)
     assert cluster.brokers[1].node.quorum.is_voter
 
 

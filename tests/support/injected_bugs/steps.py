@@ -37,6 +37,8 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.waiting import WaitingFetches
 from tautolog.core.permissions import guard
 from tautolog.core.producer_ids import ProducerIds
+from tautolog.core.quorum import voter_changes
+from tautolog.core.quorum.joining import Joining
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.quorum import Quorum
@@ -154,6 +156,16 @@ QUICK = {
 """At least one bug for each module of the checks."""
 
 MORE = {
+    "new_disk_does_not_ask_for_its_vote": Edit(
+        Joining.caught_up, "member.is_voter or not wanted", "True", "3 new-disks bootstrap-servers", "has no vote"
+    ),
+    "new_disk_replaces_the_old_one_in_one_change": Edit(
+        voter_changes.join,
+        "_vacate(quorum, old)",
+        "_change(quorum, quorum.voters.plus(old._replace(voter_directory_id=directory_id)))",
+        "3 new-disks",
+        "more than one disk",
+    ),
     "follower_ignores_flush_messages": Edit(
         Partition.append_fetched, "self.flushes is not None", "False", "3 late-syncs", "unsynced records"
     ),

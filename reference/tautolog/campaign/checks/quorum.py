@@ -4,7 +4,9 @@
 * A candidate has the pre-votes of a majority. A leader has its votes, all committed metadata, and an epoch of its own.
 * A follower fetches only from a durable offset. The leader commits what a majority has synced, with a record of its own epoch.
 * A follower with another log or epoch is told so, and removes only what its leader lacks.
-* The voters change one at a time, and a new one has all committed records. Records are dropped only for a durable snapshot.
+* The voters change one at a time, and a new one has all committed records. A node that asks for a vote itself takes it only from
+  a disk that it no longer has, and not after an operator has removed it.
+* Records are dropped only for a durable snapshot.
 * The controller answers only when its records are committed, and with an error if it could not write them.
 """
 
@@ -209,6 +211,7 @@ class MetadataLog(Rule):
                 if isinstance(quorum.role, Leader) and entry.batch.is_control and copy.entries and voters.complete:
                     self._may_change_voters(node, copy, changed_at)
                     self._new_voters_follow(node, entry, voters)
+                    self._one_disk_changes(node, entry, voters)
 
         around(quorum.log, "open", opened)
         around(log, "append", append)
@@ -262,6 +265,26 @@ class MetadataLog(Rule):
                         f"node {voter.voter_id} becomes a voter, but its disk lacks committed metadata",
                     )
 
+    def _one_disk_changes(self, node: Node, entry: Entry, before: Voters) -> None:
+        """In the model `quorum-voters` a voter is a disk, so a new disk in the place of an old one would be two changes."""
+        asked = node.request
+        by_itself = asked is not None and type(asked.body) is AddRaftVoterRequest and not asked.body.ack_when_committed
+        for record in () if self.observer.damaged else entry.records:
+            if control_type(record) != ControlType.KRAFT_VOTERS:
+                continue
+            old, new = ([voter[:2] for voter in voters] for voters in (before, read_voters(record).voters))
+            added, removed = [one for one in new if one not in old], [one for one in old if one not in new]
+            running = [_voter(one) for one in self.observer.nodes.values() if not one.ended]
+            if len(added) + len(removed) > 1:
+                self._wrong_change = node, "one record changes more than one disk of the voters"
+            elif by_itself and added and added[0][0] not in before.vacant:  # each simulated node is a first voter
+                self._wrong_change = (
+                    node,
+                    f"node {added[0][0]} votes again by itself, although an operator has removed it",
+                )
+            elif by_itself and removed and removed[0] in running:
+                self._wrong_change = node, f"node {removed[0][0]} loses its vote, although it runs with its disk"
+
     def _may_change_voters(self, node: Node, copy: LogCopy, changed_at: int) -> None:
         quorum = node.broker.quorum
         if copy.entries[-1].epoch != quorum.epoch or self.observer.damaged:
@@ -291,6 +314,8 @@ class MetadataLog(Rule):
         body, quorum = asked.body, node.broker.quorum
         if asked.peer.listener != CONTROLLERS or not body.topics or body.topics[0].topic_id != METADATA_TOPIC_ID:
             return
+        if body.replica_state.replica_id < 0:
+            return  # a node that looks for its cluster asks for the epoch; it is no follower, and counts for no commit
         wanted, follower = body.topics[0].partitions[0], self.observer.nodes.get(body.replica_state.replica_id)
         offset, own = wanted.fetch_offset, self._log(node)
         last, snapshot, epoch = own.at(offset - 1), quorum.log.snapshot, wanted.last_fetched_epoch

@@ -23,7 +23,7 @@ from tautolog.campaign.applications import (
 )
 from tautolog.campaign.participants import Make, Participants
 from tautolog.campaign.swarm import settings
-from tautolog.campaign.swarm.faults import draw_faults
+from tautolog.campaign.swarm.faults import draw_faults, draw_new_disks
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.housekeeping import EXPIRING, FillingApplication, MovingApplication, TailingApplication
 from tautolog.campaign.swarm.operators.crew import Crew
@@ -82,7 +82,9 @@ class Swarm(Participants):
     def __init__(self, world: World, shared: SharedState, mix: Mix, make_broker: Callable[..., Broker]) -> None:
         if Feature.RACKS in mix:
             make_broker = partial(_in_rack, make_broker)
-        super().__init__(Cluster(world, mix.brokers, mix.settings, mix.fsync, make_broker), shared, mix.settings)
+        discovery = Feature.BOOTSTRAP_SERVERS in mix
+        cluster = Cluster(world, mix.brokers, mix.settings, mix.fsync, make_broker, discovery=discovery)
+        super().__init__(cluster, shared, mix.settings)
         self.mix = mix
         self._timeout_ms = mix.timeout_ms
         self._transaction_version = self._stream("transaction version").pick([2, 2, 1])
@@ -115,7 +117,12 @@ class Swarm(Participants):
     def faults(self, after_ms: int) -> list[Fault]:
         """Choose the faults of these processes."""
         brokers, clients = [one.name for one in self.brokers], [one.host for one in self.clients]
-        return draw_faults(self.world.choices.stream("faults"), self.mix, brokers, clients, after_ms=after_ms)
+        faults = draw_faults(self.world.choices.stream("faults"), self.mix, brokers, clients, after_ms=after_ms)
+        if Feature.NEW_DISKS in self.mix:
+            faults += draw_new_disks(
+                self.world.choices.stream("faults/new-disks"), self.mix, brokers, after_ms=after_ms
+            )
+        return sorted(faults, key=lambda one: one.at_ms)
 
     def populate(self) -> None:
         """Choose the clients, and add their processes without starting them."""

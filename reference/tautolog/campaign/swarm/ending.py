@@ -4,8 +4,9 @@
    TigerBeetle's simulator. Replication throttles are removed, because a replica may never catch up under one.
    Cordons are removed, because an internal topic may need each broker.
 2. The brokers return. Dead clients stay dead, so only timeouts can end their sessions and transactions. The controller
-   moves the partitions that it has placed without a broker.
-3. The clients end without a word, and all brokers start again. So each state is loaded from a disk.
+   moves the partitions that it has placed without a broker. Each broker votes, also with a new disk, unless an operator has removed it.
+3. The clients end without a word, and all brokers start again. So each state is loaded from a disk. With the feature
+   `new-disks`, more disks are then replaced in turn.
 4. Each replica leads in turn, takes a write, and is read from its beginning. So each broker is each coordinator, too.
 """
 
@@ -27,6 +28,7 @@ from tautolog.campaign.ending import Ending
 from tautolog.campaign.faults import Nemesis
 from tautolog.campaign.swarm.clients import GROUPS, Swarm
 from tautolog.campaign.swarm.features import Feature
+from tautolog.campaign.swarm.tolerance import has_vote
 from tautolog.campaign.transactional import COPIED
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
@@ -110,6 +112,8 @@ class SwarmEnding(Ending):
             offsets = self._offsets()
             before_restart()
             self._restart()
+            if Feature.NEW_DISKS in self._mix:
+                self._replace_disks()
             for turn in range(max(len(state.replicas) for _, state in self._partitions())):
                 self._lead(turn)
                 self._read(turn)
@@ -158,8 +162,23 @@ class SwarmEnding(Ending):
         self.nemesis.heal()
         self._gone = set()
         self._clients_finish()
+        self._until(self._without_vote)
         if Feature.SPREADING in self._mix:  # sometimes the brokers start again in the middle of the moves
             self._until(partial(self._has_spread, early=self.world.choices.stream("workload/spread").happens(400_000)))
+
+    def _replace_disks(self) -> None:
+        """As the guide says: wait until the cluster is healthy, and take the next disk. The later steps read only copies."""
+        brokers = self.participants.brokers
+        first = self._stream.below(len(brokers))
+        for broker in (brokers[first:] + brokers[:first])[: self._stream.between(1, 3)]:
+            self._until(self._cluster_rests, self._without_vote)
+            if not all(has_vote(one, brokers) for one in brokers):
+                return  # an operator has removed a voter
+            self.shared.recorder.note("nemesis", "wipe", {"target": [broker.name]})
+            broker.machine.power_off()
+            broker.disk.wipe()
+            broker.start()
+        self._until(self._cluster_rests, self._without_vote)
 
     def _clients_finish(self) -> None:
         self._until(self._senders_rest, self._cluster_rests, self._copiers_rest, self._know_ends, self._groups_rest)
@@ -273,6 +292,12 @@ class SwarmEnding(Ending):
             for node_id, registered in known.items()
             if registered.active != (node_id in ids)
         ]
+
+    def _without_vote(self) -> list[str]:
+        """The brokers that have not got their vote back, although no operator has tried to remove them."""
+        brokers = self.participants.brokers
+        removed = {fault.target[0] for fault in self.nemesis.struck if fault.kind == "remove-voter"}
+        return [f"{one.name} has no vote" for one in brokers if one.name not in removed and not has_vote(one, brokers)]
 
     def _unavailable(self) -> bool:
         """Whether Kafka's guarantees forbid progress, because a partition needs a broker that is gone."""

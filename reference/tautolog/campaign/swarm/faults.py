@@ -121,6 +121,19 @@ def draw_faults(
     return sorted((one for one in faults if len(set(one.target)) == len(one.target)), key=lambda one: one.at_ms)
 
 
+def draw_new_disks(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms: int) -> Iterator[Fault]:
+    """Try to replace a disk again and again. An attempt on another broker strikes only when the last one votes and is in sync."""
+    timeout, at_ms = mix.timeout_ms, after_ms + 100
+    while at_ms < after_ms + mix.seconds * 1000:
+        target = stream.pick([*brokers, "@controller"])
+        yield Fault(at_ms, "wipe", (target,), stream.between(1, timeout // 4))
+        if not stream.below(3):  # with luck, between the two changes of the voters
+            kind, victim = stream.pick(["kill", "kill", "pause", "isolate"]), stream.pick(["@node", "@node", "@other"])
+            for_ms, delay_us = stream.between(1, timeout), stream.below(stream.pick([1, 3000, 30_000]))
+            yield Fault(at_ms, kind, (victim,), for_ms, on="voters-changed", skip=stream.below(6), delay_us=delay_us)
+        at_ms += stream.between(timeout, 4 * timeout)
+
+
 Scene = Callable[[int], Iterator[Fault]]
 """Draws the faults of a scene that begins at this time."""
 

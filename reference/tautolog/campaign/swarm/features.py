@@ -62,6 +62,10 @@ class Feature(StrEnum):
     """The brokers answer before they have synced, as Apache Kafka does. Only replicas protect the records."""
     LIVENESS = "liveness"
     """Some faults never end, and the rest of the cluster must make progress."""
+    NEW_DISKS = "new-disks"
+    """The disks of the brokers are replaced in turn, and no operator helps."""
+    BOOTSTRAP_SERVERS = "bootstrap-servers"
+    """A broker with an empty disk asks the others for its cluster, instead of reading the voters in its configs."""
 
 
 _PER_MILLION: Final = {
@@ -89,6 +93,8 @@ _PER_MILLION: Final = {
     Feature.SMALL_LIMITS: 400_000,
     Feature.LATE_SYNCS: 250_000,
     Feature.LIVENESS: 300_000,
+    Feature.NEW_DISKS: 150_000,
+    Feature.BOOTSTRAP_SERVERS: 300_000,
 }
 """How many seeds without a focus have each feature."""
 
@@ -147,7 +153,10 @@ _ODDS: Final = {
     Focus.MOVES: _Odds((3,), {Feature.LATE_SYNCS: 35, Feature.SMALL_LIMITS: 25, Feature.RACKS: 15}, rarer=20),
     Focus.QUORUM: _Odds(
         (3, 3, 3, 4, 5, 2),
-        {Feature.ADMIN: 75, Feature.REASSIGNMENT: 40, Feature.SMALL_LIMITS: 40, Feature.LIVENESS: 25, Feature.SPREADING: 25},
+        {
+            Feature.ADMIN: 75, Feature.REASSIGNMENT: 40, Feature.SMALL_LIMITS: 40, Feature.LIVENESS: 25,
+            Feature.SPREADING: 25, Feature.NEW_DISKS: 35, Feature.BOOTSTRAP_SERVERS: 45,
+        },
         rarer=10,
     ),
     Focus.ADMIN: _Odds(
@@ -220,7 +229,9 @@ def draw_mix(
         features = [one for one in Feature if choices.stream(f"mix/{one}").happens(per_million[one])]
     chosen = set(features)
     if brokers == 1:
-        chosen -= {Feature.REASSIGNMENT, Feature.SPREADING}
+        chosen -= {Feature.REASSIGNMENT, Feature.SPREADING, Feature.BOOTSTRAP_SERVERS}
+    if brokers < 3 or focus is Focus.MOVES:
+        chosen.discard(Feature.NEW_DISKS)
     if brokers < 3:
         chosen.discard(Feature.LATE_SYNCS)
     if Feature.COPYING in chosen:  # a copier whose offsets have expired copies all records again

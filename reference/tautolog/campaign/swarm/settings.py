@@ -78,7 +78,7 @@ def broker_settings(choices: Choices, mix: Mix) -> dict[str, str]:
 def _cluster(mix: Mix) -> Values:
     timeout = mix.timeout_ms
     # with one in-sync replica, only a sync protects an acknowledged record
-    least = [min(2, mix.replicas)] * 3 + ([] if Feature.LATE_SYNCS in mix else [1])
+    least = [min(2, mix.replicas)] * 3 + ([] if Feature.LATE_SYNCS in mix or Feature.NEW_DISKS in mix else [1])
     return {
         "auto.create.topics.enable": ["false"],
         "default.replication.factor": [mix.replicas],
@@ -90,6 +90,7 @@ def _cluster(mix: Mix) -> Values:
         "controller.quorum.election.backoff.max.ms": [timeout, timeout // 4],
         "controller.quorum.request.timeout.ms": [2 * timeout, timeout],
         "controller.quorum.retry.backoff.ms": [50, 20],
+        "controller.quorum.auto.join.enable": ["false", "true"],
         "controller.quorum.fetch.max.bytes": [1_048_576, 1_048_576, 500],
         "metadata.log.max.record.bytes.between.snapshots": [20_971_520, 3000, 1000, 300],
         "leader.imbalance.check.interval.seconds": [300, 300, 2, 1],

@@ -6,6 +6,7 @@ that shrinking or a campaign makes from another one.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from tautolog.campaign.swarm.features import Mix
@@ -33,17 +34,25 @@ class Tolerance:
         self._lossy: set[str] = set()
         """Those of them that may lack acknowledged records."""
         self._not_voting: str | None = None
-        """The broker that the quorum has lost for good: it has a new disk, or a lasting fault."""
+        """The broker that the quorum has lost: it has a new disk without a vote, or a lasting fault."""
+        self._lasting = False
         self._voters_changed = False
 
     def __call__(self, fault: Fault) -> bool:
         """Whether the guarantees still hold after this fault."""
         if fault.target[0] not in self._brokers:
             return True
+        if (
+            self._not_voting is not None
+            and not self._lasting
+            and has_vote(self._brokers[self._not_voting], self._brokers.values())
+        ):
+            self._not_voting = None
         if not (self._keeps_a_majority(fault) and self._keeps_the_records(fault)):
             return False
         if fault.lasting or fault.kind == "wipe":
             self._not_voting = fault.target[0]
+        self._lasting |= fault.lasting
         self._voters_changed |= fault.kind == "remove-voter"
         return True
 
@@ -80,6 +89,16 @@ class Tolerance:
         if lossy:
             self._lossy.add(host)
         return True
+
+
+def has_vote(process: ServerProcess, brokers: Iterable[ServerProcess]) -> bool:
+    """Whether a broker runs with a disk that is among the committed voters."""
+    quorums = [one.node.quorum for one in brokers if one.node is not None]
+    if process.node is None:
+        return False
+    newest, own = max(quorums, key=lambda quorum: quorum.high_watermark), process.node.quorum
+    voters = newest.log.voters.at(newest.high_watermark)
+    return bool(voters.complete and voters.has(own.node_id, own.directory_id))
 
 
 def _in_sync_again(process: ServerProcess, ended_run: int) -> bool:

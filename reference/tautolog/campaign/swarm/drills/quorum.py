@@ -56,6 +56,8 @@ class QuorumDrill:
             disk.observers.append(partial(self._written, node_id))
         self._wiped = stream.pick(ids) if len(ids) > 2 and stream.happens(200_000) else None
         """This node loses its disk once. The others stay voters, because they are the only majority then."""
+        self._in_turn = self._wiped is not None and stream.happens(600_000)
+        """Whether no operator changes the voters. Then the next disk is replaced as soon as the last one has its vote."""
         self._terms: dict[int, tuple[type, int]] = {}
         self._moments: dict[str, int] = {}
         """The rare steps since the last wait began, each with its node."""
@@ -69,13 +71,20 @@ class QuorumDrill:
         self._settle()
         scenes: list[Callable[[], None]] = [self._diverge, self._diverge, self._overtake, self._leave_behind]
         scenes += [self._change_voters, self._change_voters, self._slow_down, self._fail_disk, self._leave]
+        scenes = [scene for scene in scenes if not self._in_turn or scene != self._change_voters]
         scenes = [self._diverge, self._at_a_moment, *stream.some(scenes, 500_000)]
         wipe = stream.below(_ROUNDS)
         for number in range(_ROUNDS):
-            if self._wiped is not None and number == wipe:
+            again = self._in_turn and self._all_vote()
+            if again:
+                self._wiped = stream.pick(nodes.ids)
+            if self._wiped is not None and (again or (number == wipe and not self._in_turn)):
                 nodes.end(self._wiped, power=False)
                 nodes.disks[self._wiped].wipe()
                 nodes.start(self._wiped)
+                if self._in_turn and (node_id := self._wait("voters", timeouts=2)) is not None:
+                    self._soon()
+                    stream.pick([self._strike, lambda _: None])(node_id)
             stream.pick(scenes)()
             self._repair(stream.pick([300_000, 700_000, 1_000_000]))
         self._has_faults = False
@@ -92,6 +101,8 @@ class QuorumDrill:
 
     def _stepped(self, process: Process) -> None:
         quorum = process.node.quorum
+        if isinstance(quorum.role, Leader) and quorum.log.voters.latest_offset >= quorum.high_watermark:
+            self._moments["voters"] = process.node_id
         term = type(quorum.role), quorum.epoch
         before, self._terms[process.node_id] = self._terms.get(process.node_id, term), term
         if term != before:
@@ -136,6 +147,13 @@ class QuorumDrill:
             self._repair(1_000_000)
             self._nodes.run(3 * _TIMEOUT_MS, newest)
         return newest()
+
+    def _all_vote(self) -> bool:
+        """Whether each node is a committed voter with the disk that it has now."""
+        quorums = [node.quorum for node, _ in self._nodes.running]
+        committed = [one.log.voters.at(one.high_watermark) for one in quorums]
+        now = [self._nodes.voter(node_id) for node_id in self._nodes.ids]
+        return any(list(voters) == now for voters in committed)
 
     def _soon(self) -> None:
         self._nodes.run(self._stream.below(self._stream.pick([1, 4, 15, 60])))
@@ -319,6 +337,8 @@ class QuorumDrill:
             known = brokers.get(node.node_id)
             if self._with_brokers and not (known and known.active and known.epoch == node.lifecycle.epoch):
                 return f"broker {node.node_id} does not become active"
+        if self._in_turn and not self._all_vote():
+            return f"controller {self._wiped} does not get its vote back"
         return None if log.voters.latest.complete else "the directories of the voters are not known"
 
     def _settle(self) -> None:
