@@ -59,6 +59,7 @@ MORE = {
         "pass",
         "no fetch goes to",
     ),
+    "leader_ignores_the_limit_of_a_partition": _edit(Followers._news, "min(left, limit)", "left", "but has asked for"),
     "failed_read_is_not_repeated": _edit(
         Followers._news,
         "self._runtime.after(READ_AGAIN_MS, partial(session.notify, partition))",

@@ -21,6 +21,7 @@ from tautolog.core.partition.fetcher import RETRY_MS, Fetcher
 from tautolog.core.partition.followers import FollowerSession
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.throttles import FOLLOWER_RATE, LOOK_AGAIN_MS, UNLIMITED
+from tautolog.core.records.batch import parse
 from tautolog.core.timers import Action
 from tautolog.sim.guarantees import Guarantee
 
@@ -175,6 +176,10 @@ class LeaderNews(Rule):
                 wanted = session.positions.get(partition)  # a refusal has ended the position
                 if wanted is not None and wanted.fetch_offset < partition.log.end_offset:
                     self._served[partition, session.node_id] = wanted
+                    size, limit = len(data.records or b""), wanted.partition_max_bytes
+                    if size and size > max(limit, parse(data.records or b"").size):
+                        text = f"replica {session.node_id} gets {size} bytes of a partition, but has asked for {limit}"
+                        node.fail(text, Guarantee.READS)
         failed = any(type(one) is Report and "for a follower" in one.text for one in node.broker.outbox[effects:])
         if failed and node.broker.timers._sequence == timers:  # noqa: SLF001  # see above
             node.fail(f"a read for replica {session.node_id} has failed, and is not repeated", Guarantee.PROGRESS)

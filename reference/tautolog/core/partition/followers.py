@@ -35,7 +35,9 @@ from tautolog.core.timers import Timer
 from tautolog.core.topic_partition import TopicPartition
 
 LARGEST_ANSWER: Final = 1 << 20
-"""Larger answers would be slower and need more memory."""
+"""The records in one answer, unless the follower asks for more of one partition. Commits wait for the whole answer."""
+LARGEST_PART: Final = 32 << 20
+"""The records of one partition in an answer, whatever `replica.fetch.max.bytes` allows. The leader reads them in one step."""
 MOST_PARTITIONS: Final = 1000
 """The partitions in one answer. The leader reads all of them in one step."""
 
@@ -142,7 +144,7 @@ class Followers:
             return FetchResponse(0, ErrorCode.INVALID_FETCH_SESSION_EPOCH)
         session.epoch = body.session_epoch + 1
         session.broker_epoch = body.replica_state.replica_epoch
-        session.max_bytes = min(body.max_bytes, LARGEST_ANSWER)
+        session.max_bytes = body.max_bytes
         self._release(session)
         errors: list[FetchableTopicResponse] = []
         for topic in body.forgotten_topics_data:
@@ -272,16 +274,18 @@ class Followers:
             self._runtime.reply(token, FetchResponse(0, 0, 1, self._news(session)))
 
     def _news(self, session: FollowerSession) -> list[FetchableTopicResponse]:
-        """Return the news for a follower, up to the maximal size of an answer."""
+        """Return the news for a follower, within its limits. The first batch of each partition may be larger than they are."""
         topics: list[FetchableTopicResponse] = []
-        left = session.max_bytes
+        size = 0
         for partition in list(islice(session.behind, MOST_PARTITIONS)):
-            if left <= 0:
-                break
             wanted = session.positions.get(partition)
             if wanted is None or not partition.leads:
                 session.forget(partition)
                 continue
+            limit = min(wanted.partition_max_bytes, LARGEST_PART)
+            left = min(session.max_bytes, max(limit, LARGEST_ANSWER)) - size
+            if size and left <= 0:
+                break
             log = partition.log
             # A position stays until the follower names another, and a deletion may have passed it since. With the next records
             # the follower would get a gap, and miss the ends of transactions in it.
@@ -293,12 +297,12 @@ class Followers:
                 topics.append(FetchableTopicResponse("", partition.topic_id, [refused]))
                 continue
             try:
-                records = self._read(session, partition, wanted.fetch_offset, left)
+                records = self._read(session, partition, wanted.fetch_offset, min(left, limit))
             except StorageError as error:
                 self._runtime.report("error", f"{partition.log.folder} cannot be read for a follower: {error}")
                 records = b""
                 self._runtime.after(READ_AGAIN_MS, partial(session.notify, partition))
-            left -= len(records)
+            size += len(records)
             del session.behind[partition]
             session.sent_watermarks[partition] = partition.high_watermark
             data = PartitionData(

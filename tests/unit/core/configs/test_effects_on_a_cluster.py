@@ -80,6 +80,29 @@ def test_fetch_of_a_follower(settings):
     return body.max_wait_ms, body.max_bytes, body.topics[0].partitions[0].partition_max_bytes
 
 
+@shows(("replica.fetch.max.bytes", 700_000, 3, 2), ("replica.fetch.response.max.bytes", 1, 3, 1))
+def test_batches_in_one_answer_to_a_follower(settings):
+    return _most_batches_in_an_answer(settings)
+
+
+def test_follower_can_ask_for_more_than_the_usual_answer():
+    assert _most_batches_in_an_answer({"replica.fetch.max.bytes": str(2 * MIB)}) == 6
+
+
+def _most_batches_in_an_answer(settings):
+    world = Watched(settings).with_topic(factor=2)
+    leader, follower = (world.processes[node_id] for node_id in world.state().replicas)
+    follower.paused = True
+    for _ in range(8):
+        world.produce(leader.node_id, "orders", 0, bytes(300_000), acks=1)
+    world.run(20)
+    follower.resume()
+    world.run(200)
+    offsets = [call.body.topics[0].partitions[0].fetch_offset for call in world.fetches(of_metadata=False)]
+    assert offsets[-1] == 8
+    return max(after - before for before, after in pairwise(offsets))
+
+
 @shows(("replica.socket.timeout.ms", 50_000, 30_000, 50_000))
 def test_longest_wait_of_a_follower_for_a_silent_leader(settings):
     world = Watched(settings | {"broker.session.timeout.ms": "600000"}).with_topic()

@@ -12,7 +12,6 @@ from tautolog.core.messages import incremental_alter_configs as altering
 from tautolog.core.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from tautolog.core.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 from tautolog.core.metadata import displaced
-from tautolog.core.partition import followers
 
 AWAY = 3
 LONG_MS = 6000
@@ -78,10 +77,9 @@ def come_back(world):
     return world.run(LONG_MS, lambda: world.controller() and not displaced.notes(image(world)))
 
 
-def moving_slowly(monkeypatch, **settings):
+def moving_slowly(**settings):
     """Six partitions with 10,000 bytes each, two of which should move."""
-    monkeypatch.setattr(followers, "LARGEST_ANSWER", 1000)
-    world = without_a_broker(**settings)
+    world = without_a_broker(replica_fetch_response_max_bytes=1000, **settings)
     create(world, "t", 6, 1)
     for index in range(6):
         for _ in range(10):
@@ -118,8 +116,8 @@ def test_racks_come_before_the_counts(monkeypatch, racks, expected):
     assert replicas(world)[AWAY] >= expected
 
 
-def test_moves_are_few_and_throttled_and_survive_the_controller(monkeypatch):
-    world = moving_slowly(monkeypatch, auto_replica_rebalance_rate=2000, auto_replica_rebalance_max_moves=1)
+def test_moves_are_few_and_throttled_and_survive_the_controller():
+    world = moving_slowly(auto_replica_rebalance_rate=2000, auto_replica_rebalance_max_moves=1)
     assert not world.run(3000, lambda: arriving(world) != 1)
     copied = sum(one.log.size_bytes for one in world.processes[AWAY].broker.replicas.partitions.values())
     assert 3000 < copied < 9000
@@ -133,8 +131,8 @@ def test_moves_are_few_and_throttled_and_survive_the_controller(monkeypatch):
 
 
 @pytest.mark.parametrize("cause", ["cordon", "failure", "switch", "operator"])
-def test_move_is_cancelled(monkeypatch, cause):
-    world = moving_slowly(monkeypatch, auto_replica_rebalance_rate=100)
+def test_move_is_cancelled(cause):
+    world = moving_slowly(auto_replica_rebalance_rate=100)
     if cause == "cordon":
         configure(world, str(AWAY), "cordoned.log.dirs", "*")
     elif cause == "failure":

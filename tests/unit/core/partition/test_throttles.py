@@ -23,14 +23,9 @@ from tautolog.core.partition import followers
 BOTH_SIDES = pytest.mark.parametrize("side", ["leader", "follower"])
 
 
-@pytest.fixture(autouse=True)
-def small_answers(monkeypatch):
-    """A follower takes a whole answer before it waits, and the logs of these tests are small."""
-    monkeypatch.setattr(followers, "LARGEST_ANSWER", 2000)
-
-
 def cluster(topics, **settings):
     """Broker 1 leads each topic, which has 40 batches of about 1,000 bytes."""
+    settings.setdefault("replica_fetch_response_max_bytes", 2000)  # a follower takes a whole answer before it waits
     world = ClusterWorld(1, min_insync_replicas=1, **settings).start()
     wanted = [CreatableTopic(name, -1, -1, [CreatableReplicaAssignment(0, nodes)]) for name, nodes in topics.items()]
     world.ask(1, 19, 7, CreateTopicsRequest(wanted, 5000))
