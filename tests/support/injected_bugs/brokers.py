@@ -112,16 +112,16 @@ def never_answers_heartbeats(patch):
 
 
 def crashes_at_an_empty_fetch(patch):
-    real = fetches.read_partition
+    real = fetches.is_at_end
     calls = []
 
-    def fetch(*arguments, **options):
+    def is_at_end(*arguments):
         calls.append(1)
         if len(calls) == 200:
             raise RuntimeError("a bug")
-        return real(*arguments, **options)
+        return real(*arguments)
 
-    patch.setattr(fetches, "read_partition", fetch)
+    patch.setattr(fetches, "is_at_end", is_at_end)
 
 
 BUGS = [

@@ -31,6 +31,7 @@ _LIMITS: Final[Mapping[tuple[str, ...], Sequence[int]]] = {
     ("api.produce._AT_ONCE",): (1,),
     ("partition.partition.FETCHED_AT_ONCE",): (4, 1),
     ("partition.followers.MOST_PARTITIONS",): (3, 1),
+    ("partition.read_ahead.SMALLEST",): (1,),
     ("timers.MOST_AT_ONCE",): (4, 1),
     ("journal._READ_BYTES",): (1000, 1),
     ("log.compaction.MAX_KEYS",): (50, 12),

@@ -44,7 +44,7 @@ from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.index import TIME_ENTRY
 from tautolog.core.log.lookup import TimestampOffset, first_at, newest
 from tautolog.core.log.producers import ProducerStates
-from tautolog.core.log.reader import Reader
+from tautolog.core.log.reader import Ahead, Reader
 from tautolog.core.log.recovery import Recovery, replay_producers
 from tautolog.core.log.retention import count_expired, loading_candidates
 from tautolog.core.log.rolling import must_roll
@@ -91,6 +91,8 @@ class Log:
         """All records below it are committed. The owner sets it; `open` restores it from the last checkpoint."""
         self.unscanned = 0
         """The data that a start after a crash must scan: bytes, and `BATCH_COST` for each batch."""
+        self.ahead: Ahead | None = None
+        """The result of `read_ahead`. The owner may remove it at any time."""
         self.epochs = EpochCache()
         self.producers = ProducerStates()
         self._storage = storage
@@ -359,7 +361,19 @@ class Log:
         `offset` must be between `start_offset` and `end_offset` of the log.
         """
         end = min(end_offset, self.end_offset)
+        if self.ahead is not None and self.ahead.offset == offset:
+            ahead, self.ahead = self.ahead, None
+            if ahead.answers(max_bytes, end, self._reader.version):
+                self._reader.read_end = ahead.read_end
+                return ahead.records
         return self._reader.read(offset, max_bytes, end, at_least_one=at_least_one) if offset < end else b""
+
+    def read_ahead(self, offset: int, max_bytes: int, end_offset: int) -> None:
+        """Do a `read` now, and keep its result in `ahead` until somebody asks for it. An earlier result stays for its reader."""
+        if self.ahead is None and offset >= self.start_offset:
+            end = min(end_offset, self.end_offset)
+            if records := self.read(offset, max_bytes, end, at_least_one=False):
+                self.ahead = Ahead(offset, max_bytes, end, self._reader.version, records, self.read_end)
 
     @property
     def read_end(self) -> int:

@@ -11,7 +11,7 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from itertools import chain
 from struct import Struct
-from typing import Final
+from typing import Final, NamedTuple
 from weakref import ref
 
 from tautolog.core.log.segment import Segment
@@ -23,8 +23,22 @@ _HEADER: Final = Struct(">qi11xi")
 """Base offset, length and last offset delta."""
 _POSITIONS_KEPT: Final = 64
 _BOUNDED_FROM: Final = 1 << 16
-_SHARED_FROM: Final = 4096
-"""Smaller results are not shared, because another read is cheaper."""
+
+
+class Ahead(NamedTuple):
+    """A read that was done before its request, in this `version` of the segments."""
+
+    offset: int
+    max_bytes: int
+    end_offset: int
+    version: int
+    records: Buffer
+    read_end: int
+
+    def answers(self, max_bytes: int, end_offset: int, version: int) -> bool:
+        """Whether a read from `offset` would return these records now. A later end matters only if the earlier one has limited them."""
+        same_end = end_offset == self.end_offset or self.read_end < self.end_offset < end_offset
+        return same_end and max_bytes == self.max_bytes and version == self.version
 
 
 class Reader:
@@ -100,8 +114,6 @@ class Reader:
                 data = self._storage.read(segment.log_path, position, size)
         self._remember(next_offset, segment, position + size)
         self.read_end = next_offset
-        if size < _SHARED_FROM:
-            return data if size == len(data) else memoryview(data)[:size]
         found = memoryview(data)[:size]
         self._last, self._last_request = ref(found), (offset, max_bytes, end_offset, at_least_one)
         self._last_end = next_offset

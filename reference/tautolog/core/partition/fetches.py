@@ -11,11 +11,20 @@ from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.fetch import FetchRequest, FetchResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData
+from tautolog.core.log.log import Log
+from tautolog.core.messages.fetch import (
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    LeaderIdAndEpoch,
+    NodeEndpoint,
+    PartitionData,
+)
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Peer, Request, Token
+from tautolog.core.partition import read_ahead
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.reads import read_partition
+from tautolog.core.partition.reads import at_end, is_at_end, read_partition
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
 from tautolog.core.partition.sessions import Asked, Found, Sessions, Wanted
@@ -45,6 +54,7 @@ class Fetch:
         "committed",
         "counts",
         "erroneous",
+        "follow_ups",
         "found",
         "max_bytes",
         "may_use",
@@ -74,6 +84,8 @@ class Fetch:
         self.found: Found = []
         self.counts: list[tuple[bytes, int, int]] = []
         """For metrics: the topic id, the bytes and the offsets of each read."""
+        self.follow_ups: list[tuple[Log, int, int, int]] = []
+        """The reads that the next fetch of this consumer will probably ask for."""
         self.size = 0
         self.urgent = False
 
@@ -89,6 +101,7 @@ class Fetches:
         self._config = config
         self._replicas = replicas
         self._quotas = quotas
+        self._read_ahead = read_ahead.ReadAhead(runtime)
         self.waiting = WaitingFetches(runtime, self._finish)
         self.sessions = Sessions(runtime.chance, lambda: config.get_int("max.incremental.fetch.session.cache.slots"))
 
@@ -100,8 +113,8 @@ class Fetches:
         asked = self.sessions.take(body, version, now_ms)
         if isinstance(asked, ErrorCode):
             return FetchResponse(0, asked, 0, [], [])
-        limits = body.max_bytes, self._config.get_int("fetch.max.bytes"), self._quotas.most(peer, request.client_id)
-        max_bytes = min(LARGEST_ANSWER, *(limit for limit in limits if limit is not None))
+        quota = self._quotas.most(peer, request.client_id) or LARGEST_ANSWER
+        max_bytes = min(LARGEST_ANSWER, body.max_bytes, self._config.get_int("fetch.max.bytes"), quota)
         replica_id = body.replica_id if version < 15 else body.replica_state.replica_id
         fetch = Fetch(peer, request, asked, max_bytes, replica_id, committed=body.isolation_level == READ_COMMITTED)
         fetch.rack = body.rack_id
@@ -118,9 +131,11 @@ class Fetches:
             committed=fetch.committed,
             deadline_ms=now_ms + body.max_wait_ms,
         )
-        for wanted, data in fetch.found:
-            room = max(0, wanted.request.partition_max_bytes - len(data.records or b""))
-            waiting.watch(self._replicas.partitions[wanted.topic or "", wanted.index], room)
+        partitions = self._replicas.partitions
+        taken = {wanted: len(data.records) for wanted, data in fetch.found if data.records}
+        for wanted in fetch.wanted:
+            room = wanted.request.partition_max_bytes - (taken.get(wanted, 0) if taken else 0)
+            waiting.watch(partitions[wanted.topic or "", wanted.index], room)
         fetch.found = []  # holds no records while it waits
         return None
 
@@ -154,13 +169,18 @@ class Fetches:
                 fetch.erroneous.append((wanted, (failed if elsewhere else _unknown)(wanted.index, missing)))
 
     def _read(self, fetch: Fetch) -> None:
-        """Read each partition in order, within the limits. Only the first batch may be larger than the limits."""
+        """Read each partition in order, within the limits. Only the first batch may be larger than the limits.
+
+        Partitions without new records are left to `_with_idle`, because the fetch may wait, and its session may omit them.
+        """
         partitions = self._replicas.partitions
         left = fetch.max_bytes
         size = unused = 0
         at_least_one = True
         found = fetch.found = []
         fetch.counts.clear()
+        fetch.follow_ups.clear()
+        plain = fetch.replica_id < 0 and not fetch.rack
         for wanted in fetch.wanted:
             request = wanted.request
             partition = partitions.get((wanted.topic or "", wanted.index))
@@ -168,6 +188,8 @@ class Fetches:
                 data = failed(wanted.index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
             elif fetch.asked.by_id and partition.topic_id != wanted.topic_id:
                 data = failed(wanted.index, ErrorCode.INCONSISTENT_TOPIC_ID)
+            elif plain and is_at_end(partition, request):
+                continue
             else:
                 limit = min(request.partition_max_bytes, left)
                 reader = self._preferred(partition, request.fetch_offset, fetch.rack) if fetch.rack else NO_REPLICA
@@ -188,8 +210,7 @@ class Fetches:
                     size += length
                     left -= length
                     at_least_one = False
-                    if self._runtime.traffic is not None:
-                        fetch.counts.append((partition.topic_id, length, partition.log.read_end - request.fetch_offset))
+                    self._note_read(fetch, partition, request, data)
                 elif not at_least_one and request.fetch_offset < data.last_stable_offset:
                     unused += max(limit, 0)  # it has read the start of a batch that does not fit
                     left = 0 if unused > LARGEST_ANSWER else left
@@ -197,6 +218,31 @@ class Fetches:
                 fetch.urgent = True
             found.append((wanted, data))
         fetch.size = size
+
+    def _note_read(self, fetch: Fetch, partition: Partition, request: FetchPartition, data: PartitionData) -> None:
+        """Keep what `_answer` needs to know of the last read of this partition's log."""
+        log, size, limit = partition.log, len(data.records or b""), request.partition_max_bytes
+        if self._runtime.traffic is not None:
+            fetch.counts.append((partition.topic_id, size, log.read_end - request.fetch_offset))
+        if read_ahead.SMALLEST <= size <= limit <= read_ahead.LARGEST:
+            end = data.last_stable_offset if fetch.committed else data.high_watermark
+            # A consumer near the end would get more with its own read.
+            if end - log.read_end >= log.read_end - request.fetch_offset:
+                fetch.follow_ups.append((log, log.read_end, limit, end))
+
+    def _with_idle(self, fetch: Fetch) -> Found:
+        """Return the results of `_read` and those of the other partitions, unless the session has already told their offsets."""
+        partitions, results = self._replicas.partitions, dict(fetch.found)
+        found: Found = []
+        for wanted in fetch.wanted:
+            if wanted in results:
+                found.append((wanted, results[wanted]))
+                continue
+            partition = partitions[wanted.topic or "", wanted.index]
+            log = partition.log
+            if wanted.high_watermark != log.high_watermark or wanted.log_start_offset != log.start_offset:
+                found.append((wanted, at_end(partition, committed=fetch.committed)))
+        return found
 
     def _preferred(self, partition: Partition, offset: int, rack: str) -> int:
         """Return the replica in the consumer's rack, or `NO_REPLICA` if the consumer reads from this broker (KIP-392)."""
@@ -214,8 +260,11 @@ class Fetches:
         return max((node for node, end in ends.items() if end >= offset), key=ends.__getitem__, default=NO_REPLICA)
 
     def _answer(self, fetch: Fetch) -> FetchResponse:
-        found = fetch.found + fetch.erroneous if fetch.erroneous else fetch.found
-        response = fetch.asked.answer(found, self._runtime.now.monotonic_ms)
+        found = fetch.found if len(fetch.found) == len(fetch.wanted) else self._with_idle(fetch)
+        response = fetch.asked.answer(found + fetch.erroneous, self._runtime.now.monotonic_ms)
+        if fetch.follow_ups and 2 * fetch.size <= fetch.max_bytes:  # else the next answer may have other partitions
+            for follow_up in fetch.follow_ups:
+                self._read_ahead.expect(*follow_up)
         response.throttle_time_ms = self._quotas.count(CONSUMED, fetch.peer, fetch.client_id, fetch.size)
         if (traffic := self._runtime.traffic) is not None:
             for topic_id, size, messages in fetch.counts:

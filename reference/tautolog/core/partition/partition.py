@@ -262,7 +262,9 @@ class Partition:
     @property
     def last_stable_offset(self) -> int:
         """No open transaction has records below it (KIP-98)."""
-        return max(self.log.start_offset, self.log.producers.last_stable_offset(self.high_watermark))
+        log = self.log
+        stable = log.producers.last_stable_offset(log.high_watermark)
+        return stable if stable > log.start_offset else log.start_offset  # noqa: FURB136  # `max` is slower
 
     def advance_high_watermark(self) -> None:
         """Raise the high watermark to the offset that each in-sync replica has reached. It never decreases."""

@@ -11,6 +11,25 @@ from tautolog.core.ports import StorageError
 from tautolog.core.records.batch import HEADER_SIZE, parse
 
 
+def is_at_end(partition: Partition, wanted: FetchPartition) -> bool:
+    """Whether `read_partition` would surely give a consumer neither records nor an error. Most partitions of a fetch are like this."""
+    return (
+        wanted.fetch_offset == partition.log.high_watermark
+        and partition.leader == partition.node_id
+        and wanted.last_fetched_epoch < 0
+        and (wanted.current_leader_epoch == partition.leader_epoch or wanted.current_leader_epoch < 0)
+    )
+
+
+def at_end(partition: Partition, *, committed: bool) -> PartitionData:
+    """Return the result of `read_partition` if `is_at_end`."""
+    log = partition.log
+    offsets = log.high_watermark, partition.last_stable_offset, log.start_offset
+    return PartitionData(
+        partition.index, 0, *offsets, NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, [] if committed else None, -1, b""
+    )
+
+
 def read_partition(
     partition: Partition,
     wanted: FetchPartition,
@@ -45,7 +64,7 @@ def read_partition(
             diverging = EpochEndOffset(epoch, end)
     if diverging is NO_DIVERGENCE and not log.start_offset <= offset <= log.end_offset:
         return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
-    high_watermark = partition.high_watermark
+    high_watermark = log.high_watermark
     stable = partition.last_stable_offset
     records: Buffer = b""
     aborted: list[AbortedTransaction] | None = [] if committed else None

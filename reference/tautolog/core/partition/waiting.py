@@ -43,7 +43,8 @@ class WaitingFetch(Generic[F]):
     def watch(self, partition: Partition, room: int) -> None:
         """Wait for new records in a partition. At most `room` bytes of it count."""
         self._room[partition] = room
-        self.wait_for(partition)
+        self._watched.append(partition)
+        partition.waiting[self] = None
 
     def wait_for(self, watched: Watched) -> None:
         """Let `watched` complete this fetch."""
@@ -52,7 +53,7 @@ class WaitingFetch(Generic[F]):
 
     def arrived(self, partition: Partition, size: int) -> None:
         """`size` more bytes of a partition can be read."""
-        counted = min(size, self._room[partition])
+        counted = max(0, min(size, self._room[partition]))
         self._room[partition] -= counted
         self._lacking -= counted
         if self._lacking <= 0:

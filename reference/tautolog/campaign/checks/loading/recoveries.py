@@ -72,6 +72,7 @@ _RULES: Final = Rules(
                 "_storage",
                 "_work",
                 "_reader",
+                "ahead",
                 "_rounds",
                 "_dropped",
                 "_planned",

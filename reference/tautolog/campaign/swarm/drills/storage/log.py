@@ -89,7 +89,7 @@ class LogDrill(Drill):
     def run(self, actions: int) -> None:
         """See `Drill.run`. The limits for large reads and many keys are tiny."""
         with (
-            patch.multiple(reader, _SHARED_FROM=1, _BOUNDED_FROM=100),
+            patch.multiple(reader, _BOUNDED_FROM=100),
             patch.multiple(compaction, MAX_KEYS=self.stream.pick([100, 100, 2]), _PIECE=150),
         ):
             super().run(actions)
@@ -235,6 +235,9 @@ class LogDrill(Drill):
             if log.start_offset <= read.offset <= log.end_offset:
                 with self.attempt("read", skips=_SKIPS):
                     self._last_read = read, answers.check_read(log, self._stored, read)
+                    if not read.at_least_one:  # the log may change before this read is repeated
+                        log.ahead = None
+                        log.read_ahead(read.offset, read.max_bytes, read.end_offset)
 
     def _search(self) -> None:
         times = [record.timestamp for entry in self._stored.entries for record in entry.records]
