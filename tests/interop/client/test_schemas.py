@@ -45,6 +45,14 @@ def closed_url():
         yield f"http://127.0.0.1:{bound.getsockname()[1]}"
 
 
+def doubling(leaf):
+    """Each of 60 records has two fields of the one before."""
+    schema = record_of("R0", a=leaf)
+    for number in range(1, 61):
+        schema = record_of(f"R{number}", a=schema, b=f"R{number - 1}")
+    return schema
+
+
 def record_of(name, **fields):
     return {"type": "record", "name": name, "fields": [{"name": key, "type": kind} for key, kind in fields.items()]}
 
@@ -133,6 +141,9 @@ def test_recursive_avro_keeps_its_named_and_logical_types(registry, decoder):
         (["null", "int"], None, b"\x08", "a branch"),
         pytest.param(LIST, None, b"\x02" * 1_000_000, "nested too deeply", id="deep Avro"),
         ({"type": "array", "items": record_of("Empty", a="null")}, None, b"\xfe" * 8 + b"\x7f", "have no content"),
+        pytest.param(doubling("null"), None, b"", "values for each byte", id="2^60 nulls"),
+        pytest.param({"type": "array", "items": doubling("null")}, None, b"\0", "values for each", id="in an array"),
+        pytest.param(doubling("int"), None, b"\0" * 100, "(?i)ends too early|EOF", id="2^60 numbers"),
         ([["null", "int"]], None, b"\0\0", "a union directly in a union"),
         ({"type": "nothing"}, None, b"", "cannot be used"),
         ("<a/>", "XML", b"", "unknown format XML"),

@@ -14,7 +14,10 @@ from tautolog.client.schemas.registry import Schema
 
 MOST_LEVELS: Final = 100
 """How deeply the records, arrays and maps of a value may be nested."""
+MOST_VALUES_A_BYTE: Final = 2 * MOST_LEVELS
+"""Nulls and records need no bytes. With two fields of the type before, each record of a schema would double their number."""
 _ROOT: Final = "_TautologRoot"
+_NAMED: Final = frozenset({"record", "enum", "fixed"})
 _TOO_DEEP: Final = {"type": "null", "logicalType": "tautolog-too-deep"}
 
 
@@ -75,7 +78,14 @@ def _unrolled(named: dict[str, Any]) -> Any:
 
     The compiled reader has no limit of depth, so a long linked list would overflow the stack of the process.
     """
-    defined: set[str] = set()
+    sizes: dict[str, tuple[int, int]] = {}
+
+    def size(copied: Any) -> tuple[int, int]:
+        """The values that a copied type has at least, and its least bytes. The choice of a branch or a length needs a byte."""
+        if isinstance(copied, list) or copied is _TOO_DEEP:
+            return 1, 1
+        name = copied if isinstance(copied, str) else copied["name" if copied["type"] in _NAMED else "type"]
+        return sizes.get(name, (1, int(name != "null")))
 
     def copy(kind: Any, level: int) -> Any:
         if isinstance(kind, list):
@@ -93,30 +103,25 @@ def _unrolled(named: dict[str, Any]) -> Any:
         if kind["type"] == "map":
             return {"type": "map", "values": copy(kind["values"], level + 1)}
         if kind["type"] == "array":
-            if _is_empty(kind["items"], named):  # ten bytes could be 2^62 items
+            items = copy(kind["items"], level + 1)
+            if not size(items)[1]:  # ten bytes could be 2^62 items
                 raise ValueError("it has an array whose items have no content")
-            return {"type": "array", "items": copy(kind["items"], level + 1)}
+            return {"type": "array", "items": items}
         return once(kind, level)
 
     def once(kind: Any, level: int) -> Any:
         name = f"level{level}.{kind['name']}"
-        if name in defined:
+        if name in sizes:
             return name
-        defined.add(name)
         if kind["type"] in {"enum", "fixed"}:
+            sizes[name] = 1, max(0, int(kind["size"])) if kind["type"] == "fixed" else 1
             return kind | {"name": name}
         fields = [{"name": field["name"], "type": copy(field["type"], level + 1)} for field in kind["fields"]]
+        parts = [size(field["type"]) for field in fields]
+        values, least_bytes = 1 + sum(part[0] for part in parts), sum(part[1] for part in parts)
+        if values > MOST_VALUES_A_BYTE * max(least_bytes, 1):
+            raise ValueError(f"its record {kind['name']} has more than {MOST_VALUES_A_BYTE} values for each byte")
+        sizes[name] = values, least_bytes
         return {"type": "record", "name": name, "fields": fields}
 
     return copy(_ROOT, 0)
-
-
-def _is_empty(kind: Any, named: dict[str, Any]) -> bool:
-    """Whether a value of this type needs no bytes."""
-    if isinstance(kind, list):
-        return False
-    if isinstance(kind, str):
-        return _is_empty(named[kind], named) if kind in named else kind == "null"
-    if kind["type"] in {"record", "error"}:
-        return all(_is_empty(field["type"], named) for field in kind["fields"])
-    return bool(kind["type"] == "null" or (kind["type"] == "fixed" and int(kind["size"]) <= 0))
