@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
+from tautolog.cli import jaas_file
 from tautolog.client.config_files import read_properties, read_settings
 from tautolog.client.errors import InvalidInput
 from tautolog.core.configs import definitions
@@ -62,12 +63,12 @@ def read_environment(variables: Mapping[str, str], config: Path | None, warn: Ca
     elif not given.get("listeners"):
         given["listeners"] = re.sub(r"://(\[[^]]*\]|[^:]*):", "://0.0.0.0:", given["advertised.listeners"])
     settings = read_settings(config or (MOUNTED if MOUNTED.exists() else None)) | given
-    has_logins = any(name.endswith("sasl.jaas.config") for name in settings)
-    if "java.security.auth.login.config" in variables.get("KAFKA_OPTS", "") and not has_logins:
-        raise InvalidInput(
-            "KAFKA_OPTS names a JAAS file, which Tautolog does not read: put its entry into a variable such as "
-            "KAFKA_LISTENER_NAME_SASL__PLAINTEXT_PLAIN_SASL_JAAS_CONFIG"
-        )
+    path = jaas_file.location(variables.get("KAFKA_OPTS", ""))
+    if path is not None and (logins := jaas_file.configs(path, _DEFAULTS | settings)) is not None:
+        settings |= logins
+        unused.remove("KAFKA_OPTS")
+        if len(variables["KAFKA_OPTS"].split()) > 1:
+            unused.append("the other options in KAFKA_OPTS")
     if unused:
         warn(f"these variables have no effect in Tautolog: {', '.join(unused)}")
     cluster = {"cluster.id": variables["CLUSTER_ID"]} if variables.get("CLUSTER_ID") else {}

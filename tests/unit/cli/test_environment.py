@@ -7,6 +7,7 @@ from tautolog.cli import environment
 from tautolog.cli.main import tautolog
 from tautolog.client.errors import InvalidInput
 from tautolog.net.options import combine
+from tautolog.net.security.settings import jaas_options
 
 
 @pytest.fixture(autouse=True)
@@ -72,13 +73,67 @@ def test_secrets_are_files_in_their_folder(tmp_path):
         read(KAFKA_SSL_KEY_CREDENTIALS="other")
 
 
-def test_logins_come_from_a_variable_and_not_from_a_jaas_file():
-    java = {"KAFKA_OPTS": "-Djava.security.auth.login.config=/etc/kafka/jaas.conf"}
-    with pytest.raises(InvalidInput, match="JAAS file"):
-        read(**java)
-    entry = 'a.PlainLoginModule required\n  username="admin"\n  password="x"\n  user_admin="x";'
-    settings = read(warn=len, KAFKA_LISTENER_NAME_SASL__PLAINTEXT_PLAIN_SASL_JAAS_CONFIG=entry, **java)
-    assert settings["listener.name.sasl_plaintext.plain.sasl.jaas.config"] == entry
+JAAS = """
+// the users
+KafkaServer {
+    org.apache.kafka.common.security.plain.PlainLoginModule required /* for all; { listeners */
+    user_ann="a};//b";
+    org.apache.kafka.common.security.scram.ScramLoginModule required;
+};
+controller.KafkaServer { a.PlainLoginModule required username="node" password="x" user_node="x"; };
+Client { org.apache.zookeeper.server.auth.DigestLoginModule required username="zoo"; };
+"""
+
+
+def with_jaas(tmp_path, text, **variables):
+    if text is not None:
+        (tmp_path / "jaas.conf").write_text(text, "utf-8")
+    listeners = {
+        "KAFKA_LISTENERS": "OUTER://:1,PLAINTEXT://:2,CONTROLLER://:3",
+        "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "OUTER:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+    }
+    settings = read(KAFKA_OPTS=f"-Djava.security.auth.login.config={tmp_path}/jaas.conf", **listeners | variables)
+    return {
+        name.removeprefix("listener.name.").removesuffix(".sasl.jaas.config"): jaas_options({"sasl.jaas.config": text})
+        for name, text in settings.items()
+        if name.endswith("jaas.config")
+    }
+
+
+def test_listeners_get_their_logins_from_a_jaas_file_unless_a_variable_has_them(tmp_path):
+    assert with_jaas(tmp_path, JAAS) == {
+        "outer.plain": {"user_ann": "a};//b"},
+        "outer.scram-sha-256": {},
+        "outer.scram-sha-512": {},
+        "controller.plain": {"username": "node", "password": "x", "user_node": "x"},
+    }
+    entry = 'a.PlainLoginModule required\n  user_bob="y";'
+    found = with_jaas(tmp_path, JAAS, KAFKA_LISTENER_NAME_OUTER_PLAIN_SASL_JAAS_CONFIG=entry)
+    assert found["outer.plain"] == {"user_bob": "y"}
+
+
+def test_jaas_file_has_no_effect_without_sasl():
+    said = []
+    read(warn=said.append, KAFKA_OPTS="-Djava.security.auth.login.config=/missing", KAFKA_NODE_ID="1")
+    assert said == ["these variables have no effect in Tautolog: KAFKA_OPTS"]
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        (None, "No such file"),
+        ("KafkaClient { a.PlainLoginModule required; };", "no login module in a section KafkaServer"),
+        ("KafkaServer { a.Krb5LoginModule required; };", "has only the login modules"),
+        ("KafkaServer { a.PlainLoginModule required; a.PlainLoginModule required; };", "two entries"),
+        ('KafkaServer {\n a.PlainLoginModule required user_a="s3cret"\n};', "line 3: write"),
+        ('KafkaServer { a.PlainLoginModule user_a="s3cret"; };', "line 1: write"),
+        ('KafkaServer { a.PlainLoginModule required user_a="s3cret";', "ends in the middle"),
+    ],
+)
+def test_wrong_jaas_file_is_refused_without_its_passwords(tmp_path, text, message):
+    with pytest.raises(InvalidInput, match=message) as refusal:
+        with_jaas(tmp_path, text)
+    assert "s3cret" not in str(refusal.value)
 
 
 @pytest.mark.parametrize(
