@@ -54,7 +54,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has a replication throttle, but nothing moves. Run: tautolog cluster moves --wait"
+          summary: "{{ $labels.job }} has a replication throttle, but nothing moves. Run: tautolog cluster health"
       - alert: TautologBug
         expr: increase(tautolog_contained_exceptions_total[15m]) > 0
         labels: {severity: warning}

@@ -217,7 +217,7 @@ def test_interrupted_move_keeps_its_throttle_until_it_is_cancelled_redirected_or
         with operator.stopped(3):
             interrupt(operator, "slow")
             assert operator.warnings[0] == "the cluster continues to move 1 partition, with the throttle"
-            wait_for(lambda: lists() == ["0:1,0:2", "0:3"])
+            wait_for(lambda: lists() == [f"{throttles.OWN_ENTRIES},{own}" for own in ("0:1,0:2", "0:3")])
             assert operator.run("cluster moves") == "slow\t0\t1,2\t1,3\n"
             assert {"moving", "broker-down"} <= operator.problems()
             assert "broker 3 is down" in operator.run("cluster balance", 1)
@@ -246,6 +246,43 @@ def test_throttle_is_removed_after_an_interruption_between_two_batches(operator)
         assert operator.warnings == ["nothing is moving now; run this command again to finish"]
         wait_for(lambda: sorted(map(len, operator.replicas("paused"))) == [1, 2] and not operator.problems())
         assert len(operator.json("topic alter paused --replication-factor 2")["moves"]) == 1
+
+
+def test_throttle_of_an_operator_stays(operator):
+    rate, listed = "leader.replication.throttled.rate", "leader.replication.throttled.replicas"
+
+    def state():
+        with operator.link() as link:
+            link.metadata([])
+            return throttles.rates(link, [1, 2, 3]), configs.of_topics(link, ["kept"])["kept"][listed].value
+
+    with operator.topic("kept", [1]):
+        operator.run(f"cluster config --broker 1 {rate}=5000000")
+        operator.run(f"topic alter kept --config {listed}=0:3")
+        before = {1: throttles.Rates({}, [rate])}, "0:3"
+        wait_for(lambda: state() == before)
+        with operator.link() as link:
+            assert moves.run(link, moves.Resize("kept", 2), lambda _: None, throttle=9 << 20).throttle_removed
+        assert operator.warnings == [f"broker 1 keeps its {rate}, which no command has set"]
+        wait_for(lambda: state() == before)
+        assert operator.json(f"cluster config --broker 1 {rate}")[0]["value"] == "5000000"
+        operator.run(operator.run("cluster health").partition(": tautolog ")[2].splitlines()[0])
+        wait_for(lambda: not operator.problems())
+
+
+def test_node_that_this_host_cannot_reach_is_not_removed(operator, monkeypatch):
+    operator.run("cluster drain 3")
+    unreachable, connection = tuple(operator.brokers.addresses[2]), Cluster.connection
+
+    def refusing(cluster, address, answer_ms):
+        if address == unreachable:
+            raise ConnectionRefusedError
+        return connection(cluster, address, answer_ms)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Cluster, "connection", refusing)
+        assert "still runs, according to the controller" in operator.run("cluster remove 3 --dry-run", 1)
+    operator.run("cluster config --broker 3 --delete cordoned.log.dirs")
 
 
 def test_config_of_one_broker_wins_over_that_of_the_cluster(operator):
@@ -311,6 +348,7 @@ def test_tenant_is_added_listed_and_deleted(operator):
     added = operator.json("tenant add shop --no-password --quota controller_mutation_rate=2")
     assert (added["prefix"], added["quotas"]["controller_mutation_rate"]) == ("shop.", 2)
     wait_for(lambda: operator.json("tenant list") == [added])
+    assert "its user, 3 ACLs and 4 quotas" in operator.run("tenant delete shop --dry-run")
     operator.run("tenant delete shop")
     wait_for(lambda: operator.json("tenant list") == operator.json("quota list") == operator.json("acl list") == [])
 

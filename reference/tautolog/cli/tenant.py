@@ -57,13 +57,20 @@ def list_(*, cluster: Cluster, as_json: bool) -> None:
 
 @tenant.command()
 @click.argument("name")
+@click.option("--dry-run", is_flag=True, help="Print what it would delete, and change nothing.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
-def delete(name: str, *, cluster: Cluster, as_json: bool) -> None:
+def delete(name: str, *, cluster: Cluster, dry_run: bool, as_json: bool) -> None:
     """Delete the user, the permissions and the quotas of the tenant NAME. Its topics and groups stay."""
-    deleted = tenants.delete(cluster, name)
+    deleted = tenants.delete(cluster, name, dry_run=dry_run)
     if as_json:
-        printing.show_json(_document(deleted))
+        printing.show_json(_document(deleted) | {"dry_run": dry_run})
+    elif dry_run:
+        found = printing.count(len(tenants.permissions(cluster, name)), "ACL")
+        printing.line(
+            f"would delete tenant {name}: its user, {found} and {printing.count(len(deleted.quotas), 'quota')}"
+        )
+        printing.line(f"{printing.count(len(deleted.topics), 'topic')} with the prefix {deleted.prefix} would stay")
     else:
         printing.line(f"deleted tenant {name}")
         if deleted.topics:

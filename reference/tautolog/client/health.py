@@ -14,13 +14,14 @@ from typing import Final
 
 import attrs
 
-from tautolog.client.admin import configs, reassignments, throttles
+from tautolog.client.admin import configs, reassignments, throttles, visibility
 from tautolog.client.admin.placement import Move
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link, Unanswered, Unsupported, connect
 from tautolog.client.reading import own_problems, partitions, quorum
 from tautolog.client.reading.partitions import NOBODY, Partition, View
+from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.quorum.standing import Quorum, State
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.text import count
@@ -92,6 +93,10 @@ def problems(link: Link, view: View | None = None) -> list[Problem]:
     except Failed as error:
         advice = "use a user with the permission Describe on the cluster"
         found.append(Problem(Severity.UNKNOWN, "not-checked", f"voters and moves are not checked: {error}", advice))
+    with suppress(Unanswered):  # the next check shows this broker as down
+        if hidden := visibility.hidden(link, ResourceType.TOPIC, by_acls=False):
+            advice = "use a user with the permission Describe on all topics"
+            found.append(Problem(Severity.UNKNOWN, "not-checked", f"some partitions are not checked: {hidden}", advice))
     found += of_brokers(view, moves)
     troubled = sorted({partition.topic for partition in view.partitions if not partition.healthy})
     found += of_partitions(view.partitions, moves, configs.min_insync_replicas(link, troubled))
@@ -114,11 +119,11 @@ def wait(cluster: Cluster, seconds: float, seen: Callable[[list[Problem]], None]
         time.sleep(PAUSE_SECONDS)
 
 
-def _throttled(link: Link, running: Iterable[int]) -> list[int]:
-    found: list[int] = []
+def _throttled(link: Link, running: Iterable[int]) -> dict[int, throttles.Rates]:
+    found: dict[int, throttles.Rates] = {}
     for node_id in running:
         with suppress(Failed):  # this gives only a warning, so a user who may not read configs can check the health
-            found += throttles.rates(link, [node_id])
+            found |= throttles.rates(link, [node_id])
     return found
 
 
@@ -200,7 +205,9 @@ def of_partitions(
             yield _about(group, nodes, kind, text, advice)
 
 
-def of_moves(moves: Collection[Move], running: Collection[int], throttled: Collection[int]) -> Iterator[Problem]:
+def of_moves(
+    moves: Collection[Move], running: Collection[int], throttled: Mapping[int, throttles.Rates]
+) -> Iterator[Problem]:
     """The moves that have not ended, and a throttle that has outlived its moves."""
     if moves:
         text = (
@@ -215,7 +222,13 @@ def of_moves(moves: Collection[Move], running: Collection[int], throttled: Colle
         yield Problem(Severity.WARNING, "moving", text, advice, (), tuple(move.topic_partition for move in moves))
     elif throttled:
         text = f"no partition is being moved, but replication is still throttled on these brokers: {_ids(throttled)}"
-        advice = "remove the throttle, because it slows a recovery: tautolog cluster moves --wait"
+        steps = ["tautolog cluster moves --wait"] * any(found.own for found in throttled.values())
+        steps += (
+            f"tautolog cluster config --broker {node_id} --delete {' --delete '.join(found.others)}"
+            for node_id, found in throttled.items()
+            if found.others
+        )
+        advice = f"remove the throttle, because it slows a recovery: {', then '.join(steps)}"
         yield Problem(Severity.WARNING, "throttle-left", text, advice, tuple(throttled))
 
 

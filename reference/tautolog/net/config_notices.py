@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from tautolog.core.configs import definitions, support
 from tautolog.core.configs.definitions import Resource, Source, base_name
 from tautolog.core.metadata import displaced, names
+from tautolog.core.partition.throttles import SET_BY_COMMAND
 
 if TYPE_CHECKING:
     from tautolog.core.configs.broker import BrokerConfig
@@ -74,7 +75,7 @@ class Notices:
         for name, text in self._stored(kind, resource).items():
             definition = known.get(base_name(name))
             refused = support.problem(name, text, running=True) if kind == Resource.BROKER else None
-            if refused is None and support.has_effect(name, definition):
+            if refused is None and (support.has_effect(name, definition) or name in SET_BY_COMMAND.values()):
                 continue
             now[name] = text
             if before.get(name) == text:

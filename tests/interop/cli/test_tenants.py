@@ -1,7 +1,7 @@
 """Two tenants of one real broker see nothing of each other, and their quotas work."""
 
 import json
-from contextlib import closing
+from contextlib import closing, contextmanager
 
 import pytest
 from kafka import KafkaProducer
@@ -45,7 +45,8 @@ def run(served, user, line, code=0):
     return result[1]
 
 
-def test_lists_have_only_the_own_names(served):
+@contextmanager
+def open_transaction(served):
     producer = KafkaProducer(
         bootstrap_servers=served.bootstrap,
         security_protocol="SASL_PLAINTEXT",
@@ -57,12 +58,16 @@ def test_lists_have_only_the_own_names(served):
     with closing(producer):
         producer.init_transactions()
         producer.begin_transaction()
-        producer.send("bank.orders", b"secret").get(TIMEOUT_S)
+        yield producer.send("bank.orders", b"secret").get(TIMEOUT_S).offset
+        run(served, "bank", "transaction abort bank.payer")
+
+
+def test_lists_have_only_the_own_names(served):
+    with open_transaction(served):
         for line in ("topic list --internal", "group list", "transaction list --all", "cluster --partitions"):
             assert "bank." in run(served, "bank", line)
             assert "bank" not in run(served, "shop", line)
         assert "AUTHORIZATION_FAILED" in run(served, "shop", "transaction abort bank.payer", 1)
-        run(served, "bank", "transaction abort bank.payer")
 
 
 @pytest.mark.parametrize(
@@ -86,6 +91,29 @@ def test_foreign_name_gives_the_same_refusal_whether_it_exists_or_not(served, li
 )
 def test_tenant_cannot_read_or_change_the_cluster(served, line):
     assert "CLUSTER_AUTHORIZATION_FAILED" in run(served, "shop", line, 1)
+
+
+def test_operator_who_does_not_see_everything_is_refused(served):
+    def acl(line):
+        run(served, "admin", f"acl add ops {line}")
+
+    run(served, "admin", "user add ops")
+    acl("--cluster --operation All")
+    assert "may not describe all topics" in run(served, "ops", "cluster health", 2)
+    for line in ("cluster drain 1", "cluster drain 1 --dry-run", "cluster remove 1"):
+        assert "may not describe all topics" in run(served, "ops", line, 1)
+    acl("--topic * --operation All")
+    run(served, "ops", "cluster health")
+    assert "has no broker and no voter" in run(served, "ops", "cluster remove 7 --dry-run", 1)
+    with open_transaction(served) as offset:
+        abort = f"transaction abort --topic bank.orders --partition 0 --offset {offset}"
+        assert "may not describe all transactional ids" in run(served, "ops", abort, 1)
+        acl("--transactional-id * --operation Describe")
+        assert "does not hang" in run(served, "ops", abort, 1)
+        acl("--transactional-id bank.payer --operation Describe --deny")
+        assert "may not describe the transactional id bank.payer" in run(served, "ops", abort, 1)
+    acl("--topic bank. --prefix --operation Describe --deny")
+    assert "may not describe the topics that begin with bank." in run(served, "ops", "cluster remove 7 --dry-run", 1)
 
 
 def test_health_is_unknown_without_the_permission(served):

@@ -6,13 +6,21 @@ import difflib
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from tautolog.client.admin import configs, throttles
+from tautolog.client.admin import configs
 from tautolog.client.admin.configs import Changes, Config
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import Link
 from tautolog.core.configs.definitions import base_name
+from tautolog.core.metadata import displaced
+from tautolog.core.partition.throttles import RATES
 
-_UNLISTED: Final = (*throttles.RATES, "replica.alter.log.dirs.io.max.bytes.per.second")
+_UNLISTED: Final = (
+    *RATES,
+    displaced.ENABLE,
+    displaced.RATE,
+    displaced.MAX_MOVES,
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+)
 """Kafka lists these configs only while they are set."""
 
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from tautolog.client.admin import voters
+from tautolog.client.admin import visibility, voters
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link
 from tautolog.client.protocol import Api
@@ -13,7 +14,8 @@ from tautolog.client.reading import partitions
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import api_keys
 from tautolog.core.messages.unregister_broker import UnregisterBrokerRequest
-from tautolog.core.quorum.standing import Quorum
+from tautolog.core.metadata.acls import ResourceType
+from tautolog.core.quorum.standing import SILENT_MS, Quorum
 from tautolog.text import count
 
 UNREGISTER_BROKER: Final = Api(api_keys.UNREGISTER_BROKER, 0, 0)
@@ -31,9 +33,14 @@ def remove(link: Link, node_id: int, *, dry_run: bool) -> Removal:
     view = partitions.look(link)
     if held := sum(node_id in partition.replicas for partition in view.partitions):
         raise Failed(f"broker {node_id} has {count(held, 'replica')}; first run: tautolog cluster drain {node_id}")
+    if hidden := visibility.hidden(link, ResourceType.TOPIC):
+        raise Failed(f"{hidden}, so broker {node_id} may have replicas: use a user that may describe all topics")
     found = voters.read(link)
     if view.brokers.get(node_id) is not None:
         raise Failed(f"broker {node_id} still runs: {_steps(found, node_id)}")
+    # This host may only fail to reach it. The controller knows better.
+    if _fetches(link, found, node_id) or node_id in [broker.node_id for broker in link.metadata([]).brokers]:
+        raise Failed(f"node {node_id} still runs, according to the controller: {_steps(found, node_id)}")
     is_voter = node_id in found.voters
     if is_voter:
         voters.check_removal(found, node_id)
@@ -51,6 +58,24 @@ def remove(link: Link, node_id: int, *, dry_run: bool) -> Removal:
         except Failed as error:
             raise Failed(f"node {node_id} is no broker any more, but still a voter: {error}") from None
     return Removal(registered, is_voter)
+
+
+def _fetches(link: Link, first: Quorum, node_id: int) -> bool:
+    """Whether a node fetches the metadata, also as a fenced broker or only as a controller. This may need `SILENT_MS`."""
+    found, deadline = first, time.monotonic() + SILENT_MS / 1000
+    while True:
+        members = [table[node_id] for table in (found.voters, found.observers) if node_id in table]
+        last_ms = max((member.fetched_ms for member in members), default=-1)
+        if last_ms > first.now_ms or found.leader == node_id:
+            return True
+        # A new controller has no times yet, so the node gets a second for its first fetch.
+        silent_ms, enough_ms = (
+            (found.now_ms - last_ms, SILENT_MS) if last_ms >= 0 else (found.now_ms - first.now_ms, 1000)
+        )
+        if silent_ms > enough_ms or time.monotonic() > deadline:
+            return False
+        time.sleep(voters.PAUSE_SECONDS)
+        found = voters.read(link)
 
 
 def next_steps(link: Link, node_id: int) -> str:

@@ -16,13 +16,14 @@ from typing import Final, NamedTuple, Protocol
 
 import attrs
 
-from tautolog.client.admin import configs, cordons, placement, reassignments, throttles
+from tautolog.client.admin import configs, cordons, placement, reassignments, throttles, visibility
 from tautolog.client.admin.placement import Move
 from tautolog.client.cluster import TIMEOUT_SECONDS
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link
 from tautolog.client.reading import partitions
 from tautolog.client.reading.partitions import NOBODY
+from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.text import count
 
@@ -181,6 +182,7 @@ def remaining(now: Snapshot, goal: Goal) -> list[Move]:
 def preview(link: Link, goal: Goal) -> tuple[Outcome, int]:
     """Return what `run` would do, and how many bytes it would copy. This changes nothing."""
     now = snapshot(link)
+    _check_sight(link, goal)
     moves = remaining(now, goal)
     _warn(link, now, goal, moves)
     planned = now.assignment | {move.topic_partition: move.after for move in moves}
@@ -191,12 +193,17 @@ def preview(link: Link, goal: Goal) -> tuple[Outcome, int]:
 def run(link: Link, goal: Goal, report: Report, *, throttle: int | None = None, at_once: int = AT_ONCE) -> Outcome:
     """Reach the goal. `throttle` is in bytes a second for each broker. Without one, a throttle of an earlier run applies."""
     now = snapshot(link)
+    _check_sight(link, goal)
     moves = remaining(now, goal)
     _warn(link, now, goal, moves)
     earlier = throttles.rates(link, now.racks)
-    if throttle is None and earlier and moves:
-        throttle = min(filter(None, earlier.values()), default=None)
+    own = [rate for found in earlier.values() for rate in found.own.values()]
+    if throttle is None and own and moves:
+        throttle = min(filter(None, own), default=None)
         link.cluster.warn("the throttle of an earlier command applies; --throttle sets another rate")
+    for node_id, found in earlier.items():
+        if found.others and moves:
+            link.cluster.warn(f"broker {node_id} keeps its {' and '.join(found.others)}, which no command has set")
     mover = _Mover(link, report, throttle, throttled=bool(throttle or earlier))
     for node_id in sorted(goal.leaving & now.cordoned.keys()):
         cordons.cordon(link, node_id)
@@ -337,15 +344,24 @@ def _cleaning_up(link: Link, mover: _Mover) -> Iterator[None]:
 
 
 def _remove_throttle(link: Link) -> bool:
-    """Remove the throttle if there is one and no partition is moving. A broker that is down keeps its rate."""
+    """Remove the throttle of the commands if no partition is moving. A broker that is down keeps its rate."""
     throttled = throttles.rates(link, _running(link))
     if not throttled:
         return False
     if moving := len(reassignments.ongoing(link)):
-        link.cluster.warn(f"the throttle stays for {count(moving, 'other move')}; to remove it, run: {FINISH}")
+        if any(found.own for found in throttled.values()):
+            link.cluster.warn(f"the throttle stays for {count(moving, 'other move')}; to remove it, run: {FINISH}")
         return False
-    throttles.remove(link, throttled)
-    return True
+    return throttles.remove(link, throttled)
+
+
+def _check_sight(link: Link, goal: Goal) -> None:
+    """A plan knows only the topics that the user may describe."""
+    if isinstance(goal, Resize) or (hidden := visibility.hidden(link, ResourceType.TOPIC)) is None:
+        return
+    if goal.leaving:
+        raise Failed(f"{hidden}, so replicas could stay on the broker: use a user that may describe all topics")
+    link.cluster.warn(f"{hidden}, so the plan may leave topics out")
 
 
 def _takers(nodes: Sequence[int]) -> str:

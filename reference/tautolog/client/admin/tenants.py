@@ -91,7 +91,7 @@ def add(
     return Tenant(name, prefix, dict(sorted(limits.items())), topics), bool(before)
 
 
-def delete(cluster: Cluster, name: str) -> Tenant:
+def delete(cluster: Cluster, name: str, *, dry_run: bool = False) -> Tenant:
     """Delete the user of a tenant, its quotas and all ACLs that allow it something. Its topics and groups stay.
 
     The ACLs come last, because a second call finds the tenant by them.
@@ -99,13 +99,24 @@ def delete(cluster: Cluster, name: str) -> Tenant:
     tenant = next((one for one in listed(cluster) if one.name == name), None)
     if tenant is None:
         raise Failed(f"tenant {name} does not exist on {cluster}")
+    if dry_run:
+        return tenant
     with connect(cluster, CHANGE_MS) as link:
         if name in users.by_name(link):
             users.delete(link, name)
     if tenant.quotas:
         quotas.change(cluster, {"user": name}, [(key, 0.0, True) for key in tenant.quotas])
-    acls.delete(cluster, [Filter(ANY, None, ANY, f"User:{name}", None, ANY, Permission.ALLOW)])
+    acls.delete(cluster, [_allowed(name)])
     return tenant
+
+
+def permissions(cluster: Cluster, name: str) -> list[Acl]:
+    """Return the ACLs that `delete` deletes."""
+    return acls.matching(cluster, [_allowed(name)])
+
+
+def _allowed(name: str) -> Filter:
+    return Filter(ANY, None, ANY, f"User:{name}", None, ANY, Permission.ALLOW)
 
 
 def _acls(name: str, prefix: str) -> list[Acl]:

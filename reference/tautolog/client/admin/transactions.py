@@ -11,6 +11,8 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
+from tautolog.client.admin import visibility
+from tautolog.client.admin.visibility import DESCRIBE_TRANSACTIONS
 from tautolog.client.cluster import TIMEOUT_SECONDS, is_temporary
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link
@@ -25,11 +27,11 @@ from tautolog.core.messages.describe_transactions import DescribeTransactionsReq
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.core.messages.init_producer_id import InitProducerIdRequest
 from tautolog.core.messages.list_transactions import ListTransactionsRequest
+from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
 from tautolog.core.topic_partition import TopicPartition
 
 LIST_TRANSACTIONS: Final = Api(api_keys.LIST_TRANSACTIONS, 0, 0)
-DESCRIBE_TRANSACTIONS: Final = Api(api_keys.DESCRIBE_TRANSACTIONS, 0, 0)
 DESCRIBE_PRODUCERS: Final = Api(api_keys.DESCRIBE_PRODUCERS, 0, 0)
 FIND_COORDINATOR: Final = Api(api_keys.FIND_COORDINATOR, 1, 3)
 INIT_PRODUCER_ID: Final = Api(api_keys.INIT_PRODUCER_ID, 0, 4)
@@ -159,6 +161,9 @@ def _unknown(link: Link, found: Sequence[OpenInPartition]) -> list[OpenInPartiti
     """Keep those that no coordinator knows, and that are still open afterwards. The others may have ended between the two questions."""
     if not found:
         return []
+    if hidden := visibility.hidden(link, ResourceType.TRANSACTIONAL_ID):
+        advice = "use a user that may describe all transactional ids"
+        raise Failed(f"{hidden}, so a running transaction could seem to hang: {advice}")
     known = {(one.producer_id, *at) for one in listed(link, only_open=True) for at in one.partitions}
     unknown = [one for one in found if (one.producer_id, one.topic, one.partition) not in known]
     leaders = partitions.leaders(link.metadata(sorted({one.topic for one in unknown})))

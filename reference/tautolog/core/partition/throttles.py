@@ -25,6 +25,8 @@ FOLLOWER_RATE: Final = "follower.replication.throttled.rate"
 LEADER_REPLICAS: Final = "leader.replication.throttled.replicas"
 FOLLOWER_REPLICAS: Final = "follower.replication.throttled.replicas"
 RATES: Final = LEADER_RATE, FOLLOWER_RATE
+SET_BY_COMMAND: Final = {name: f"tautolog.owns.{name}" for name in RATES}
+"""For each rate, the config by which the commands mark it as theirs (`client/admin/throttles.py`). No broker reads it."""
 UNLIMITED: Final = 2**63 - 1
 
 PORTION_MS: Final = 50
