@@ -38,6 +38,8 @@ class World(Site):
         """The machines that no fault cuts off."""
         self.login_of: Callable[[ClientProcess], Login | None] = lambda _process: None
         """Gives the logins of the clients that are added from now on."""
+        self.joins_produce_requests = False
+        """Whether the clients that are added from now on send the Produce requests of one step in one segment."""
         self.node_observers: list[Callable[[ServerProcess, Any], None]] = []
         """Each is called with every new node of a server, before its start."""
 
@@ -70,6 +72,7 @@ class World(Site):
         """Add a process that runs one of `tautolog.sim.clients`. `make` creates the client of each run."""
         process = ClientProcess(self.machine(host or name), name, make)
         process.login_of = self.login_of
+        process.joins_produce_requests = self.joins_produce_requests
         self.add(process)
         return process
 

@@ -124,6 +124,8 @@ class ClientProcess(Process):
         """Called with the node after each of its steps."""
         self.login_of: Callable[[ClientProcess], Login | None] = lambda _process: None
         """Gives the login of a new connection."""
+        self.joins_produce_requests = False
+        """Whether the Produce requests of one step leave in one segment, so that the broker gets them as a run."""
         self._connections: dict[Destination, _Connection] = {}
         self._wake: asyncio.TimerHandle | None = None
         self._wake_ms = 0
@@ -187,8 +189,7 @@ class ClientProcess(Process):
                 connection = self._connections.get(effect.to)
                 if connection is None:
                     connection = self._connections[effect.to] = _Connection(self, effect.to)
-                # Produce requests that arrive together are a run for the broker.
-                more = type(following) is Send and following.to == effect.to
+                more = self.joins_produce_requests and type(following) is Send and following.to == effect.to
                 connection.send(effect.message, more=more and effect.message.key == following.message.key == PRODUCE)
             elif type(effect) is Hangup:
                 connection = self._connections.pop(effect.to, None)

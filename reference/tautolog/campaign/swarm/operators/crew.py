@@ -92,6 +92,7 @@ class Crew:
         self._participants = participants
         self._mix = mix
         world = self._world = participants.world
+        world.joins_produce_requests = True
         self._scene = Scene(world, participants.brokers, mix.settings, participants.shared.topics)
         self._mechanism = world.choices.stream("workload/mechanism").pick(logins.MECHANISMS)
         self._admitted = False
