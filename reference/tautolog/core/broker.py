@@ -55,6 +55,7 @@ class Broker(Services):
         """
         self.now = now
         self.quorum.start()
+        self.scrubber.start()
         if "broker" in self.config.get_list("process.roles"):
             self.lifecycle.start()
         else:

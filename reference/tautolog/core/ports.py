@@ -62,6 +62,9 @@ class Storage(Protocol):
     def append(self, path: str, data: Buffer) -> int:
         """Append `data`, and create the file if necessary. Return the position of `data`."""
 
+    def overwrite(self, path: str, position: int, data: Buffer) -> None:
+        """Write over damaged bytes of an appended file, or add its lost end. A failure or a power cut may leave any bytes there."""
+
     def read(self, path: str, position: int, length: int) -> Buffer:
         """Return up to `length` bytes from `position`, fewer only at the end of the file. Raises `StorageError` without a file."""
 

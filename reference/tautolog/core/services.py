@@ -51,6 +51,8 @@ from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.voters import Voters
 from tautolog.core.quotas import Quotas
 from tautolog.core.reloading import reloads
+from tautolog.core.repair.repairs import Repairs
+from tautolog.core.repair.scrubber import Scrubber
 from tautolog.core.runtime import LocalToken, Runtime
 from tautolog.core.share.coordinator import ShareCoordinator
 from tautolog.core.share.dead_letters import DeadLetters
@@ -138,6 +140,8 @@ class Services(Runtime):
             opening=lambda: self.replicas.opening,
         )
         self.replicas = Replicas(self, self.metadata, config, self.channel, node_id=node_id)
+        self.repairs = Repairs(self, self.metadata, self.replicas.partitions, self.replicas.watch)
+        self.scrubber = Scrubber(self, self.metadata, config, self.replicas, self.quorum)
         self.quotas = Quotas(self, self.metadata, config)
         self.fetches = Fetches(self, self.metadata, config, self.replicas, self.quotas)
         self.topic_creation = TopicCreation(self, self.channel, self.metadata, config)

@@ -132,6 +132,14 @@ class Metrics:
             "Partitions set aside after a failure.",
             len(self._broker.replicas.set_aside),
         )
+        repairs, scrubber = self._broker.repairs, self._broker.scrubber
+        yield _single(
+            "tautolog_damaged_ranges", "Damaged ranges in the logs that are not repaired.", repairs.unrepaired
+        )
+        yield _single("tautolog_damage_found_total", "Damaged ranges that were found.", repairs.found)
+        yield _single("tautolog_damage_repaired_total", "Damaged ranges that were repaired.", repairs.repaired)
+        yield _single("tautolog_scrub_bytes_total", "Bytes that the background check has read.", scrubber.checked_bytes)
+        yield _single("tautolog_scrub_passes_total", "Complete passes of the background check.", scrubber.passes)
         held = self._broker.replicas.partitions.values()
         led = [partition for partition in held if partition.leads]
         behind = [partition for partition in led if len(partition.isr) < len(partition.replicas)]

@@ -39,6 +39,12 @@ class Overlay:
         self._put(path, file._replace(tail=file.tail + bytes(data)))
         return file.length + len(file.tail)
 
+    def overwrite(self, path: str, position: int, data: Buffer) -> None:
+        """Write over some bytes of a file."""
+        rest = self.read(path, position + len(data), self.size(path))
+        self.truncate(path, position)
+        self.append(path, bytes(data) + bytes(rest))
+
     def read(self, path: str, position: int, length: int) -> Buffer:
         """Return up to `length` bytes from `position`, fewer only at the end of the file."""
         file, data = self._existing(path), b""

@@ -172,6 +172,20 @@ class FileStorage:
             self._unsynced.add_file(path)
         return position
 
+    def overwrite(self, path: str, position: int, data: Buffer) -> None:
+        """Write over damaged bytes of an appended file, or add its lost end. A failure or a power cut may leave any bytes there."""
+        file = self._files.get(path) or self._open(path, create=not position)
+        if position > file.size:
+            raise StorageError(f"{path}: ends at {file.size}, before position {position}")
+        file.new = False
+        self._unsynced.add_file(path)
+        try:
+            write_all(self._system, file.descriptor, data, position)
+        except OSError as error:
+            self._undo(file)
+            raise _refusal(path, error) from error
+        file.size = max(file.size, position + len(data))
+
     def read(self, path: str, position: int, length: int) -> Buffer:
         """Return up to `length` bytes from `position`, fewer only at the end of the file."""
         file = self._files.get(path) or self._open(path)

@@ -147,6 +147,12 @@ class SimDisk:
             self.tell("create", path)
         return position
 
+    def overwrite(self, path: str, position: int, data: Buffer) -> None:
+        """Write over damaged bytes of an appended file, or add its lost end."""
+        (self.storage or self.open()).overwrite(path, position, data)
+        if self.checks:
+            self.checks.wrote(path)
+
     def read(self, path: str, position: int, length: int) -> Buffer:
         """Up to `length` bytes from `position`; shorter only at the end of the file."""
         if self._checking or (self.storage is None and not self.system.faults):

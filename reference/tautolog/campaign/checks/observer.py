@@ -14,11 +14,13 @@ from tautolog.campaign.checks import Check, Running
 from tautolog.campaign.checks.logs import Committed, Entry, LogCopy
 from tautolog.core.broker import Broker
 from tautolog.core.messages._base import Buffer, Message
+from tautolog.core.messages.fetch import FetchRequest
 from tautolog.core.metadata.image import Image
 from tautolog.core.node import Call, Effect, Peer, Reply, Request
 from tautolog.core.partition.partition import Partition
 from tautolog.core.ports import Instant
 from tautolog.core.records.batch import Batch
+from tautolog.core.repair import copies
 from tautolog.core.topic_partition import TopicIdPartition, TopicPartition
 from tautolog.net.node import Fsync
 from tautolog.sim.disk import SimDisk
@@ -32,6 +34,11 @@ Due: TypeAlias = tuple[str, int]
 def around(owner: Any, name: str, wrapper: Callable[..., Any]) -> None:
     """Replace a method of one object by `wrapper`, which gets the method as its first argument."""
     setattr(owner, name, partial(wrapper, getattr(owner, name)))
+
+
+def _asks_for_a_copy(body: Message) -> bool:
+    """Such a fetch names no position of a follower. Its effect is checked in the files (`repairs`)."""
+    return type(body) is FetchRequest and body.replica_state.replica_id == copies.REPLICA_ID
 
 
 class Asked:
@@ -239,7 +246,7 @@ class Node:
                     rule.answered(self, asked, effect.message)
                 if asked.leaving:
                     effect.token = _Leaving(effect.token, asked.leaving)
-        else:
+        elif not (type(effect) is Call and _asks_for_a_copy(effect.body)):
             for hook in self.observer.hooks["calling" if type(effect) is Call else "produced"]:
                 hook(self, effect)
 
@@ -375,6 +382,8 @@ class Observer(Check):
 
     def readers(self, asked: Asked) -> list[Rule]:
         """The rules that want to see a request."""
+        if _asks_for_a_copy(asked.body):
+            return []
         kind = type(asked.body)
         found = self._readers.get(kind)
         if found is None:

@@ -29,10 +29,11 @@ from tautolog.core.messages.describe_configs import (
 from tautolog.core.metadata import displaced, names
 from tautolog.core.node import Peer, Request
 from tautolog.core.partition.throttles import RATES
+from tautolog.core.repair import scrubber
 from tautolog.core.services import Services
 
 _Result = DescribeConfigsResourceResult
-_LISTED_WHILE_SET = *RATES, displaced.ENABLE, displaced.RATE, displaced.MAX_MOVES
+_LISTED_WHILE_SET = *RATES, scrubber.RATE, scrubber.INTERVAL, displaced.ENABLE, displaced.RATE, displaced.MAX_MOVES
 _OPEN_TO_ALL = "allow.everyone.if.no.acl.found"
 """`tautolog tenant add` must know it, because tenants are separate only if it is false."""
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from tautolog.core.control import METADATA_TOPIC_ID
 from tautolog.core.messages.fetch import FetchRequest, FetchResponse
 from tautolog.core.node import CONTROLLERS, Peer, Request
+from tautolog.core.repair import copies
 from tautolog.core.services import Services
 
 
@@ -21,5 +22,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> FetchResponse | No
     if peer.listener == CONTROLLERS:
         if body.topics and body.topics[0].topic_id == METADATA_TOPIC_ID:
             return broker.quorum.fetch(body, request.token)
+        if body.replica_state.replica_id == copies.REPLICA_ID:
+            return broker.repairs.answer(body)
         return broker.replicas.replication.fetch(body, request.token)
     return broker.fetches.take(peer, request, body)

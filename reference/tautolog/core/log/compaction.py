@@ -26,6 +26,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from tautolog.core.log.config import LogConfig
+from tautolog.core.log.integrity import Found
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.rewriting import cleaned_batch, emptied, with_horizon
 from tautolog.core.log.scan import scan
@@ -114,7 +115,7 @@ class Cleaner:
     """One round for the `chosen` segments of a log. `producers` are the states at the end of the log.
 
     `known_to` is the offset of the oldest snapshot of these states. It must show the end of each transaction whose marker is removed.
-    `replicated` says that all replicas have the chosen segments.
+    `replicated` says that all replicas have the chosen segments. `batches` reads a segment from an offset on, and raises at damage.
 
     `replace(old, new)` is called when a rewritten segment has replaced others on the disk, `renamed()` when it has its final name. At the end, `cleaned_to` is
     the new first dirty offset, and `without_records` has the offsets of the markers whose transactions have no batch.
@@ -135,6 +136,7 @@ class Cleaner:
         known_to: int,
         replace: Callable[[list[Segment], Segment], None],
         renamed: Callable[[], None],
+        batches: Callable[[Segment, int], Iterator[Found]],
     ) -> None:
         self.cleaned_to = cleaned_to
         self._storage = storage
@@ -148,6 +150,7 @@ class Cleaner:
         self._producers = producers
         self._known_to = known_to
         self._renamed = renamed
+        self._batches = batches
         self._replace = replace
         self.without_records: set[int] = set()
         self._in_transaction: set[int] = set()
@@ -179,7 +182,7 @@ class Cleaner:
             if end <= dirty_from:
                 continue
             yield FILE
-            for batch, chunk in segment.verified(dirty_from, skip_damaged=True):  # the rewrite stops at such a batch
+            for _, batch, chunk in self._batches(segment, dirty_from):
                 yield RECORD + bytes_cost(batch.size)
                 mapped_to = batch.next_offset
                 if not batch.is_control and not self._producers.was_aborted(batch):
@@ -299,7 +302,7 @@ class Cleaner:
         dropped: tuple[Batch, Buffer] | None = None
         for segment in group:
             yield FILE
-            for _, batch, chunk in scan(storage, segment.log_path, 0, segment.size, verify=True):
+            for _, batch, chunk in self._batches(segment, segment.base_offset):
                 cleaned, less = yield from self._cleaned(batch, chunk)
                 changed = changed or less
                 dropped = (batch, chunk) if cleaned is None else None
@@ -321,14 +324,28 @@ class Cleaner:
             out += last
         if changed:
             storage.append(path, out)
-            target.finish()
-            yield WAIT
-            # from now on the rewritten file is valid, also after a crash: first with this name, then with the group's name
-            storage.rename(path, target.path(SWAP))
-            target.log_path = target.path(SWAP)
-            self._replace(group, target)
-            yield from finish_swap(storage, target, end_offset, [segment.base_offset for segment in group[1:]])
+            covered = [segment.base_offset for segment in group[1:]]
+            yield from swap_in(storage, group, target, end_offset, self._replace, covered=covered)
             self._renamed()
+
+
+def swap_in(
+    storage: Storage,
+    group: list[Segment],
+    target: Segment,
+    end_offset: int,
+    replace: Callable[[list[Segment], Segment], None],
+    *,
+    covered: list[int] | None,
+) -> Round:
+    """Let the complete `.log.cleaned` file of `target` replace `group`. See `finish_swap` for the other arguments."""
+    target.finish()
+    yield WAIT
+    # from now on the rewritten file is valid, also after a crash: first with this name, then with the group's name
+    storage.rename(target.path(CLEANED), target.path(SWAP))
+    target.log_path = target.path(SWAP)
+    replace(group, target)
+    yield from finish_swap(storage, target, end_offset, covered)
 
 
 def _opened(chunk: Buffer, batch: Batch) -> Steps[tuple[Buffer, Batch]]:

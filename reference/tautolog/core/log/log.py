@@ -29,19 +29,20 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
-from itertools import accumulate, pairwise
+from itertools import accumulate, chain, pairwise
 from typing import Final
 
 from tautolog.core import slices
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.cleaning import Rounds, choose
-from tautolog.core.log.compaction import SWAP, WAIT, Cleaner, Round, finish_swap
+from tautolog.core.log.compaction import SWAP, WAIT, Cleaner, Round, finish_swap, swap_in
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.dropping import Dropped
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.index import TIME_ENTRY
+from tautolog.core.log.integrity import DamagedData, Found, Integrity, Watch
 from tautolog.core.log.lookup import TimestampOffset, first_at, newest
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.reader import Ahead, Reader
@@ -80,6 +81,7 @@ class Log:
         report: Report,
         when_durable: WhenDurable,
         work: RecoveryWork | None = None,
+        watch: Watch | None = None,
     ) -> None:
         self.folder = folder
         self.config = config
@@ -110,13 +112,30 @@ class Log:
         self._snapshots = Snapshots(storage, folder)
         self._cleaned_to = 0
         self.uncleanable = False
-        """Whether the cleaner has found damaged data. Another try would give the same error."""
+        """Whether the cleaner has found records that it cannot write again. Another try would give the same error."""
+        self._watch = Watch() if watch is None else watch
+        self.integrity = Integrity(storage, self, self._segments, self._bases, self._watch)
+        self.repairing = False
+        """Whether a repair uses the files, so that the cleaner must wait."""
+        self.overwritten = 0
+        self._period = -2  # of the last append
+        self._period_start = self._recent_start = 0  # the first offsets of that period, and of the one before it
         self._rounds = Rounds(when_durable)
 
     @property
     def recovery_point(self) -> int:
         """All records below this offset are known to be durable and committed."""
         return self._written.recovery_point
+
+    @property
+    def cleaned_to(self) -> int:
+        """The first offset that the cleaner has not processed."""
+        return self._cleaned_to
+
+    @property
+    def version(self) -> int:
+        """Changes when positions in the files, or their names, are no longer valid."""
+        return self._reader.version
 
     @property
     def segments(self) -> list[Segment]:
@@ -146,6 +165,10 @@ class Log:
         if self.unscanned > _SCANNED_MUCH:
             yield from self._preparing_checkpoint()
             self.checkpoint()
+        if recovery.was_damaged:
+            self.integrity.load()
+        for offset in recovery.suspicions:
+            self.integrity.suspect(offset)
         self._work.logs[self] = None  # after the last pause, because the owner may give up there
 
     def prepare_close(self) -> None:
@@ -173,7 +196,11 @@ class Log:
         self._bases[:] = [segment.base_offset for segment in segments]
         self._active = segments[-1] if segments else None
         self.size_bytes = sum(segment.size for segment in segments)
+        self._forget()
+
+    def _forget(self) -> None:
         self._reader.forget()
+        self.integrity.forget()
 
     # checkpoints
 
@@ -311,6 +338,8 @@ class Log:
         if at != position + size:
             raise InvariantBroken(f"{size} bytes are not made of batches of {at - position} bytes")
         segment.modified_ms = now.wall_ms
+        if self._period != self._watch.period:
+            self._begin_period(first_offset)
         self.end_offset = last_offset + 1
         self.size_bytes += size
         cost = size + BATCH_COST * len(batches)
@@ -330,6 +359,10 @@ class Log:
             and not must_roll(segment, self.config, size, batches, now.wall_ms)
         )
 
+    def _begin_period(self, offset: int) -> None:
+        self._recent_start = self._period_start if self._watch.period == self._period + 1 else offset
+        self._period, self._period_start = self._watch.period, offset
+
     def _next_segment(self, first_offset: int, last_offset: int, now: Instant) -> Segment:
         """Create the segment for these offsets.
 
@@ -342,6 +375,12 @@ class Log:
     def _new_segment(self, base: int, now: Instant) -> Segment:
         interval = self.config.index_interval_bytes
         return Segment(self._storage, self._report, self.folder, base, interval=interval, now_ms=now.wall_ms)
+
+    def roll(self, now: Instant) -> None:
+        """Begin an empty segment. The active one must have a batch."""
+        segment = self._new_segment(self.end_offset, now)
+        self._storage.append(segment.log_path, b"")  # the name of the file saves the next offset
+        self._roll(segment)
 
     def _roll(self, segment: Segment) -> None:
         if self._active is not None:
@@ -358,7 +397,7 @@ class Log:
         The first one contains `offset`, or is the next one after it.
 
         The result has at most `max_bytes`. With `at_least_one` it contains the first batch even if that is larger.
-        `offset` must be between `start_offset` and `end_offset` of the log.
+        `offset` must be between `start_offset` and `end_offset` of the log. Below `unchecked_from`, this is `read_checked`.
         """
         end = min(end_offset, self.end_offset)
         if self.ahead is not None and self.ahead.offset == offset:
@@ -366,7 +405,32 @@ class Log:
             if ahead.answers(max_bytes, end, self._reader.version):
                 self._reader.read_end = ahead.read_end
                 return ahead.records
-        return self._reader.read(offset, max_bytes, end, at_least_one=at_least_one) if offset < end else b""
+        if offset >= end:
+            return b""
+        if offset < self.unchecked_from:
+            return self.read_checked(offset, max_bytes, end, at_least_one=at_least_one)
+        try:
+            return self._reader.read(offset, max_bytes, end, at_least_one=at_least_one)
+        except StorageError:
+            self.integrity.suspect(offset)
+            raise
+
+    @property
+    def unchecked_from(self) -> int:
+        """The first offset of the recent data: this process has just checked it, and appended it to the active segment."""
+        age = self._watch.period - self._period
+        if age > 1 or self._active is None or self.integrity.damages:
+            return self.end_offset
+        return max(self._period_start if age else self._recent_start, self._active.base_offset)
+
+    def read_checked(self, offset: int, max_bytes: int, end_offset: int, *, at_least_one: bool) -> Buffer:
+        """`read`, but the result ends before a damaged batch. Raises `DamagedData` if that is the first one."""
+        if offset >= end_offset:
+            return b""
+        records, end = self.integrity.read(offset, max_bytes, end_offset, at_least_one=at_least_one)
+        if records:
+            self._reader.read_end = end
+        return records
 
     def read_ahead(self, offset: int, max_bytes: int, end_offset: int) -> None:
         """Do a `read` now, and keep its result in `ahead` until somebody asks for it. An earlier result stays for its reader."""
@@ -383,9 +447,25 @@ class Log:
     def batches(self, from_offset: int, *, skip_damaged: bool = False) -> Iterator[tuple[Batch, Buffer]]:
         """Yield all batches from the one that contains `from_offset`, each with the buffer for `batch.position`.
 
-        Unlike `read`, this verifies their checksums (`Segment.verified`).
+        A damaged one raises `DamagedData`. `skip_damaged` leaves out those with a wrong checksum instead. The caller may pause. If the
+        segments have changed meanwhile, the next offset is searched again.
         """
-        return self._reader.batches(from_offset, skip_damaged=skip_damaged)
+
+        def of(segment: Segment, start: int) -> Iterator[tuple[Batch, Buffer]]:
+            if skip_damaged:
+                return segment.verified(start, skip_damaged=True)
+            return (found[1:] for found in self.integrity.batches(segment, start))
+
+        version = None
+        while version != self.version:
+            version, start = self.version, from_offset
+            for batch, chunk in chain.from_iterable(
+                of(segment, start) for segment in self._reader.segments_from(start)
+            ):
+                from_offset = batch.next_offset
+                yield batch, chunk
+                if version != self.version:
+                    break
 
     def batch_at(self, offset: int) -> Batch | None:
         """Return the header of the batch that contains `offset`, or of the next one."""
@@ -400,10 +480,19 @@ class Log:
 
     def searching(self, timestamp: int | None) -> Steps[TimestampOffset | None]:
         """Return the first record with this timestamp or a later one. With None, the first one with the largest timestamp."""
+        segments, peaks = self._segments, self._reader.peaks
         if timestamp is None:
-            return restarting(lambda: newest(self._segments, self.start_offset), self._version)
-        peaks = self._reader.peaks
-        return restarting(lambda: first_at(self._segments, peaks, timestamp, self.start_offset), self._version)
+            found = yield from restarting(lambda: newest(segments, self.start_offset), self._version)
+        else:
+            found = yield from restarting(
+                lambda: first_at(segments, peaks, timestamp, self.start_offset), self._version
+            )
+        if found is not None and self.start_offset <= found.offset < self.unchecked_from:
+            self.read_checked(found.offset, 0, self.end_offset, at_least_one=True)
+        for damage in self.integrity.unrepaired:
+            if timestamp is None or found is None or damage.start.offset <= found.offset:
+                raise DamagedData(damage.segment, damage.start, damage.why)  # the right record may be there
+        return found
 
     def _version(self) -> int:
         return self._reader.version
@@ -438,7 +527,7 @@ class Log:
             if then is not None:
                 self._when_durable(then)
             return
-        segment, _, end = self._reader.find_end(offset, self.start_offset)
+        segment, _, end = self.integrity.find_end(max(offset, self.start_offset))
         self._rounds.stop()
         self._planned = None
         self._cleaned_to = min(self._cleaned_to, end)  # or after a crash, the next records would count as cleaned
@@ -473,12 +562,12 @@ class Log:
             return
         self._rounds.stop()
         self._planned = None
-        segment, position, end = self._reader.find_end(offset, self.start_offset)
+        segment, position, end = self.integrity.find_end(max(offset, self.start_offset))
         producers, largest = self._producers_at(end), segment.largest_before(position)
         # First, because if the disk kept such a snapshot, it would later pass for one of the new batches.
         self.producers.changed |= self._snapshots.newest > end
         self._snapshots.remove_above(end)
-        self._reader.forget()
+        self._forget()
         kept = self._segments.index(segment) + 1 if end > self.start_offset else 0  # an empty log has no segments
         before = self.end_offset
         try:
@@ -496,6 +585,7 @@ class Log:
                 segment.cut(position, end, largest)
         finally:
             if self.end_offset < before:
+                self.integrity.forget()
                 self._shortened(end, producers)
         if not kept and self._written.segment < end:  # a recovery would need batches of the removed segments
             self._write_checkpoint(self._scanning_from(end, lambda: producers))
@@ -506,6 +596,7 @@ class Log:
         The batches that stay must keep their epochs, because the next fetch compares the logs by them.
         """
         end = self.end_offset
+        self._period = -2  # an older segment may be the active one again
         self.epochs.truncate_from_end(end)
         self.high_watermark = min(self.high_watermark, end)
         self._cleaned_to = min(self._cleaned_to, end)
@@ -565,6 +656,11 @@ class Log:
         if offset > self.start_offset:
             self._raise_start(offset, max(bisect_right(self._bases, offset) - 1, 0))
 
+    def drop_segments_below_start(self) -> None:
+        """Delete the segments that have ended since the start of the log was moved to their end."""
+        if (count := bisect_right(self._bases, self.start_offset) - 1) > 0:
+            self._raise_start(self.start_offset, count)
+
     def retain(self, now: Instant) -> int:
         """Do all of `retaining` now."""
         return finish(self.retaining(now))
@@ -592,9 +688,7 @@ class Log:
         if count == 0:
             return 0
         if count == len(self._segments):
-            segment = self._new_segment(self.end_offset, now)
-            self._storage.append(segment.log_path, b"")  # the name of the file saves the next offset
-            self._roll(segment)
+            self.roll(now)
         self._raise_start(max(self.start_offset, self._bases[count]), count)
         yield 4 * slices.FILE
         return count
@@ -664,10 +758,12 @@ class Log:
 
     def _clean(self, now: Instant, all_in_sync: Callable[[], bool]) -> Round:
         """Run one round of the cleaner: finish an interrupted round, then clean the segments below the recovery point."""
+        if self.repairing or self.integrity.unrepaired:
+            return
         for segment, following in pairwise(self._segments.copy()):
             if segment.log_path.endswith(SWAP):
                 yield from finish_swap(self._storage, segment, following.base_offset)
-                self._reader.forget()
+                self._forget()
         if not self.config.compacts or self.uncleanable:
             return
         if self._active is not None and self._written.segment < self._active.base_offset:
@@ -694,12 +790,18 @@ class Log:
             producers=self.producers,
             known_to=min(self._snapshots.offsets, default=0),
             replace=self._replace,
-            renamed=self._reader.forget,
+            renamed=self._forget,
+            batches=self._to_clean,
         )
         yield from cleaner.run()
         self._forget_aborted(cleaner.without_records)
         self._cleaned_to = cleaner.cleaned_to
         self._write_checkpoint(self._written)
+
+    def _to_clean(self, segment: Segment, offset: int) -> Iterator[Found]:
+        """Damage below the start of the log does not stop the cleaner, which drops it."""
+        ends = [damage.end.offset for damage in self.integrity.damages if damage.end.offset <= self.start_offset]
+        return self.integrity.batches(segment, max([offset, *ends]))
 
     def _forget_aborted(self, markers: set[int]) -> None:
         """Forget aborted transactions without records, also in the snapshots. A later round can then remove their markers."""
@@ -712,4 +814,39 @@ class Log:
         self._segments[first : first + len(old)] = [new]
         del self._bases[first + 1 : first + len(old)]
         self.size_bytes += new.size - sum(segment.size for segment in old)
-        self._reader.forget()
+        self._forget()
+
+    # repairs
+
+    def begin_repair(self) -> None:
+        """Stop the cleaner until `repairing` is False again."""
+        self.repairing = True
+        self._rounds.stop()
+
+    def overwrite(self, segment: Segment, position: int, data: Buffer) -> None:
+        """Write the original batches over damaged bytes. A complete segment may get back its lost end."""
+        self._storage.overwrite(segment.log_path, position, data)
+        self.overwritten += len(data)
+        grown = max(position + len(data) - segment.size, 0)
+        segment.size += grown
+        self.size_bytes += grown
+        self._reader.peaks.clear()
+
+    def may_replace(self, segment: Segment) -> bool:
+        """Whether a segment is below the recovery point. The checkpoint has positions in the later ones."""
+        return segment.base_offset < self._written.segment
+
+    def segment_like(self, old: Segment) -> Segment:
+        """Return an empty segment that can replace `old`."""
+        return self._new_segment(old.base_offset, Instant(0, old.modified_ms))
+
+    def swapping(self, old: Segment, new: Segment) -> Round:
+        """Replace a segment by one whose batches are in its `.log.cleaned` file."""
+        yield from swap_in(self._storage, [old], new, self.integrity.end_of(old), self._replace, covered=None)
+        self._forget()
+
+    def clean_again_from(self, offset: int) -> None:
+        """Records from this offset on may have returned, so the cleaner must find their keys again."""
+        if self.config.compacts and offset < self._cleaned_to:
+            self._cleaned_to = offset
+            self._write_checkpoint(self._written)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator
-from itertools import chain
 from struct import Struct
 from typing import Final, NamedTuple
 from weakref import ref
@@ -17,7 +16,7 @@ from weakref import ref
 from tautolog.core.log.segment import Segment
 from tautolog.core.messages._base import Buffer
 from tautolog.core.ports import Storage, StorageError
-from tautolog.core.records.batch import HEADER_SIZE, OVERHEAD, Batch
+from tautolog.core.records.batch import HEADER_SIZE, OVERHEAD
 
 _HEADER: Final = Struct(">qi11xi")
 """Base offset, length and last offset delta."""
@@ -171,26 +170,3 @@ class Reader:
             for position, _, _ in segment.walk(offset):
                 return segment, position
         return None
-
-    def find_end(self, offset: int, start_offset: int) -> tuple[Segment, int, int]:
-        """Find the end of a log that is truncated to `offset`: its last segment, the position there, and the end offset."""
-        segment = next(self.segments_from(offset))
-        found = next(segment.walk(offset), None)
-        if found is None:
-            return segment, segment.size, offset
-        return segment, found[0], max(min(found[1].base_offset, offset), start_offset)
-
-    def batches(self, from_offset: int, *, skip_damaged: bool) -> Iterator[tuple[Batch, Buffer]]:
-        """Yield all batches from the one that contains `from_offset`, each with the buffer for `batch.position`.
-
-        The caller may pause. If the segments have changed meanwhile, the next offset is searched again.
-        """
-        version = None
-        while version != self.version:
-            version, start = self.version, from_offset
-            walks = (segment.verified(start, skip_damaged=skip_damaged) for segment in self.segments_from(start))
-            for batch, chunk in chain.from_iterable(walks):
-                from_offset = batch.next_offset
-                yield batch, chunk
-                if version != self.version:
-                    break

@@ -9,6 +9,7 @@ and the position. Leader epochs, producer states and indexes then match the end 
 from __future__ import annotations
 
 from bisect import bisect_right
+from contextlib import suppress
 
 from tautolog.core import slices
 from tautolog.core.log.checkpoint import FILE, Checkpoint
@@ -16,6 +17,7 @@ from tautolog.core.log.compaction import finish_swaps
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
+from tautolog.core.log.integrity import FILE as DAMAGED_FILE
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.scan import scan
 from tautolog.core.log.segment import (
@@ -61,6 +63,8 @@ def replay_producers(
     if point.snapshot == snapshot and point.recovery_point <= end_offset:
         from_offset = max(from_offset, point.recovery_point)
     for segment in segments[max(bisect_right(starts, from_offset) - 1, 0) :]:
+        if max(from_offset, segment.base_offset) >= end_offset:
+            break
         for batch, chunk in segment.verified(from_offset, skip_damaged=True):  # or the log could never be opened
             if batch.last_offset >= end_offset:
                 break
@@ -68,6 +72,8 @@ def replay_producers(
                 mend(chunk, batch)
                 states.observe(batch, chunk)
             yield RECORD + bytes_cost(batch.size)
+            if batch.next_offset == end_offset:  # a truncation may be about to remove a damaged batch
+                break
     states.changed = True
     return states
 
@@ -85,6 +91,10 @@ class Recovery:
         self.scanned_bytes = 0
         self.scanned_batches = 0
         self.snapshots: list[int] = []
+        self.was_damaged = False
+        """Whether the last process has left a list of damaged offsets."""
+        self.suspicions: list[int] = []
+        """The offsets of damaged batches that stay in the log, because they were synced."""
         self._storage = storage
         self._folder = folder
         self._config = config
@@ -97,6 +107,7 @@ class Recovery:
         """Recover the log. Raises `StorageError` if the disk refuses a call."""
         names = finish_swaps(self._storage, self._folder, self._storage.list(self._folder))
         known = self._read_checkpoint(names)
+        self.was_damaged = DAMAGED_FILE in names
         bases = offsets_of(names, LOG)
         self.checkpoint = known or Checkpoint()
         self.start_offset = self.checkpoint.start_offset
@@ -111,7 +122,7 @@ class Recovery:
             starts = [segment.base_offset for segment in self.segments]
             first = max(bisect_right(starts, self.checkpoint.segment) - 1, 0)
             size = self.segments[first].size
-            self._begin(self.segments[first])
+            yield from self._begin(self.segments[first])
             yield from self._read_epochs(names, self.segments[: first + 1])
             yield from self._scan(first, size)
         else:
@@ -254,7 +265,7 @@ class Recovery:
                 self._storage.remove(file_name(self._folder, offset, SNAPSHOT))
                 self._cut = True
 
-    def _begin(self, segment: Segment) -> None:
+    def _begin(self, segment: Segment) -> Work:
         """Start the scan at the recovery point, or at the start of its segment if the files do not match the checkpoint."""
         point, size = self.checkpoint, segment.size
         self.end_offset = point.recovery_point
@@ -263,11 +274,31 @@ class Recovery:
             if segment.resume(point.position, point.index_entries, point.time_entries, largest):
                 return
             self._report("warning", f"{segment.log_path}: index missing or damaged, built again")
+            if (yield from self._keeps_damage(segment)):
+                return
         elif point.recovery_point > segment.base_offset:
             line = f"{segment.log_path}: synced data up to offset {point.recovery_point} is missing: scanned again"
             self._report("error", line)
         segment.restart()
         self.end_offset = segment.base_offset
+
+    def _keeps_damage(self, segment: Segment) -> Steps[bool]:
+        """Whether a batch before the recovery point is damaged. It was committed, so it must be repaired, and must not end the log."""
+        point, end = self.checkpoint, segment.base_offset
+        with suppress(RecordsError):
+            for at, batch, chunk in scan(self._storage, segment.log_path, 0, point.position, verify=True):
+                if not end <= batch.base_offset < batch.next_offset <= point.recovery_point:
+                    break
+                mend(chunk, batch)
+                segment.note(batch, at)
+                end = batch.next_offset
+                yield 2 * RECORD + (batch.size >> 10)
+        if segment.size == point.position:
+            return False
+        self._report("error", f"{segment.log_path} is damaged at position {segment.size}, and is kept for a repair")
+        self.suspicions.append(end)
+        segment.skip_to(point.position, (point.max_timestamp, point.max_offset))
+        return True
 
     def _scan(self, first: int, size: int) -> Work:
         """Scan all data after the recovery point. `size` is the length of the first file."""

@@ -224,6 +224,11 @@ class Segment:
         self.size = position
         return True
 
+    def skip_to(self, position: int, largest: tuple[int, int]) -> None:
+        """Continue behind damaged bytes, which get no index entries."""
+        self.size = position
+        self._max_timestamp, self._max_offset = largest
+
     def restart(self, keep: tuple[int, int] = (0, 0)) -> None:
         """Start with empty indexes, which `note` fills. The index files keep `keep` entries."""
         self.index, self.times = OffsetIndex(), TimeIndex()
@@ -239,7 +244,7 @@ class Segment:
         """Read the indexes into memory if they are not there. Build them again if they do not match the segment."""
         self._used = True
         if not self._loaded:
-            finish(self._loading())
+            finish(self.loading())
 
     def unload_if_unused(self) -> bool:
         """Free the indexes if they were not needed since the last call, and if their files have all entries. Return whether it did."""
@@ -254,14 +259,18 @@ class Segment:
         self._loaded, self._indexed = False, True
         return True
 
-    def _loading(self) -> Work:
+    def loading(self) -> Work:
+        """`load` in slices."""
+        self._used = True
+        if self._loaded:
+            return
         index = self._read(INDEX, self._storage.size(self.path(INDEX))) if self._indexed else None
         times = self._read(TIMEINDEX, self._storage.size(self.path(TIMEINDEX))) if self._indexed else None
         if index is None or times is None:
-            yield from self._rebuilding("missing")
+            yield from self.rebuilding("missing")
         elif not self.index.load(index, self.size) or not self.times.load(times) or self._lacks_times():
             self.index, self.times = OffsetIndex(), TimeIndex()
-            yield from self._rebuilding("damaged")
+            yield from self.rebuilding("damaged")
         else:
             self._loaded = True
             self._last_indexed = self.index.last_position
@@ -277,12 +286,10 @@ class Segment:
 
         Earlier versions have built the time index from unchecked headers. It is built again if a sample of the batches shows this.
         """
-        self._used = True
-        if not self._loaded:
-            yield from self._loading()
+        yield from self.loading()
         if not self._times_checked:
             if self._trusts_wrong_headers():
-                yield from self._rebuilding("has wrong timestamps")
+                yield from self.rebuilding("has wrong timestamps")
             self._times_checked = True
             yield FILE
 
@@ -315,21 +322,31 @@ class Segment:
 
     def rebuild(self, why: str) -> None:
         """Build the indexes from the batches. Raises `StorageError` if the batches cannot be read."""
-        finish(self._rebuilding(why))
+        finish(self.rebuilding(why))
 
-    def _rebuilding(self, why: str) -> Work:
-        """The new indexes grow in a second object, because other steps use this one meanwhile."""
-        self._report("warning" if why == "damaged" else "info", f"{self.log_path}: index {why}, built again")
+    def rebuilding(self, why: str | None) -> Work:
+        """`rebuild` in slices. Without a reason, it reports nothing, and changes only indexes that are wrong.
+
+        The new indexes grow in a second object, because other steps use this one meanwhile.
+        """
+        if why is not None:
+            self._report("warning" if why == "damaged" else "info", f"{self.log_path}: index {why}, built again")
         new = Segment(self._storage, self._report, self.folder, self.base_offset, interval=self.interval, now_ms=0)
-        damage = None
+        damage, lowest = None, self.base_offset
         try:
             while new.size < self.size:
                 for position, batch, chunk in scan(self._storage, self.log_path, new.size, self.size, verify=False):
-                    cost = mend(chunk, batch)
+                    if not lowest <= batch.base_offset <= batch.last_offset <= self.base_offset + MAX_RELATIVE_OFFSET:
+                        raise RecordsError(f"offset {batch.base_offset} follows {lowest - 1}")  # noqa: TRY301  # as `scan` does
+                    cost, lowest = mend(chunk, batch), batch.next_offset
                     new.note(batch, position)
                     yield cost + RECORD + bytes_cost(batch.size)
         except RecordsError as error:  # the batches before the damage stay readable
             damage = StorageError(f"{self.log_path} is damaged at position {new.size}: {error}")
+            if self._loaded:  # the old entries still find the batches behind the damage
+                raise damage from None
+        if why is None and self._loaded and self._has_the_entries_of(new):
+            return
         for suffix in (INDEX, TIMEINDEX):
             if self._storage.size(self.path(suffix)):
                 self._storage.truncate(self.path(suffix), 0)
@@ -341,6 +358,11 @@ class Segment:
         if self.complete:
             self.finish()
             self.save()
+
+    def _has_the_entries_of(self, new: Segment) -> bool:
+        if self.complete:
+            new.finish()
+        return self.index.same_as(new.index) and self.times.same_as(new.times) and self.largest == new.largest
 
     def _read(self, suffix: str, length: int) -> Buffer | None:
         path = self.path(suffix)

@@ -15,6 +15,7 @@ from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import ErrorCode
+from tautolog.core.log.integrity import DamagedData
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.fetch import (
     FetchableTopicResponse,
@@ -299,7 +300,8 @@ class Followers:
             try:
                 records = self._read(session, partition, wanted.fetch_offset, min(left, limit))
             except StorageError as error:
-                self._runtime.report("error", f"{partition.log.folder} cannot be read for a follower: {error}")
+                if not isinstance(error, DamagedData):  # the repair reports that once
+                    self._runtime.report("error", f"{partition.log.folder} cannot be read for a follower: {error}")
                 records = b""
                 self._runtime.after(READ_AGAIN_MS, partial(session.notify, partition))
             size += len(records)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tautolog.core.errors import ErrorCode
+from tautolog.core.log.integrity import DamagedData
 from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition, PartitionData
 from tautolog.core.partition.partition import Partition
@@ -72,6 +73,8 @@ def read_partition(
     if offset < end and diverging is NO_DIVERGENCE and (at_least_one or max_bytes >= HEADER_SIZE):
         try:
             records = log.read(offset, max_bytes, end, at_least_one=at_least_one)
+        except DamagedData:  # the repair reports it once, and clients try again
+            return failed(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
         except StorageError as failure:
             partition.report(
                 "error", f"{partition.topic}-{partition.index} cannot be read at offset {offset}: {failure}"

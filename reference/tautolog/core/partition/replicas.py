@@ -20,6 +20,7 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.errors import ErrorCode, InvariantBroken
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import NO_EPOCH
+from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
 from tautolog.core.log.work import RecoveryWork
 from tautolog.core.metadata.image import Topic
@@ -63,6 +64,7 @@ class Replicas:
         self._log_configs: dict[tuple[tuple[str, str], ...], LogConfig] = {}
         self._folders = Folders(runtime)
         self._work = RecoveryWork()
+        self.watch = Watch()
         self._unopened: OrderedDict[TopicPartition, Work | None] = OrderedDict()  # with the recovery, if it has begun
         self._opener: Job | None = None
         self._changing = False
@@ -203,7 +205,7 @@ class Replicas:
         runtime, key = self._runtime, (topic.name, index)
         folder = folder_of(topic.name, topic.topic_id, index)
         when_durable = partial(self._maintenance.when_durable, key)
-        log = Log(runtime.storage, folder, self.log_config(topic), runtime.report, when_durable, self._work)
+        log = Log(runtime.storage, folder, self.log_config(topic), runtime.report, when_durable, self._work, self.watch)
         try:
             self._folders.make_room(folder)
             yield from log.opening(runtime.now)

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from tautolog.core.log.config import LogConfig
+from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
 from tautolog.core.messages._base import Buffer
 from tautolog.core.node import METADATA_FOLDER
@@ -40,7 +41,10 @@ class MetadataLog:
     def __init__(self, runtime: Runtime, first_voters: Voters) -> None:
         self._runtime = runtime
         config = LogConfig(segment_bytes=_SEGMENT_BYTES, retention_ms=-1)
-        self._log = Log(runtime.storage, METADATA_FOLDER, config, runtime.report, runtime.when_durable)
+        self.watch = Watch()
+        self._log = Log(
+            runtime.storage, METADATA_FOLDER, config, runtime.report, runtime.when_durable, watch=self.watch
+        )
         self.voters = VoterHistory(first_voters)
         self.snapshot = SnapshotId(0, 0)
         """The newest snapshot. The log may no longer have the records below its offset."""
@@ -90,6 +94,11 @@ class MetadataLog:
         if content.voters is not None:
             self.voters.add(snapshot.offset - 1, content.voters)
         return content
+
+    @property
+    def files(self) -> Log:
+        """The segments, for their check and their repair."""
+        return self._log
 
     # positions
 
@@ -166,7 +175,7 @@ class MetadataLog:
 
     def read(self, offset: int, max_bytes: int) -> Buffer:
         """Return whole batches from `offset` on: at least one, if there is one."""
-        return self._log.read(offset, max_bytes, self._log.end_offset, at_least_one=True)
+        return self._log.read_checked(offset, max_bytes, self._log.end_offset, at_least_one=True)
 
     def values(self, start: int, end: int) -> Iterator[tuple[int, int, list[bytes]]]:
         """Yield the committed values from `start` to `end`.
@@ -214,6 +223,8 @@ class MetadataLog:
         size = storage.size(snapshot.path)
         if not size:
             return None
+        if not position:  # the other node would refuse a damaged one for ever
+            self.watch.suspected(METADATA_FOLDER)
         return storage.read(snapshot.path, position, max_bytes) if position < size else b"", size
 
     def install(self, snapshot: SnapshotId, data: Buffer, then: Callable[[Snapshot], None]) -> None:

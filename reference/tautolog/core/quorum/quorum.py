@@ -321,6 +321,11 @@ class Quorum(Member):
         if not self.log.writes_snapshot and self.log.unsnapshotted_bytes > min(enough, self.timing.snapshot_max_bytes):
             self.log.write_snapshot(self._machine.snapshot(), self._applied)
 
+    def write_snapshot_now(self) -> None:
+        """Write a snapshot of the applied values, unless a change is half applied or another snapshot is being written."""
+        if self._applied and not self.log.writes_snapshot and not (self._applier is not None and self._applier.running):
+            self.log.write_snapshot(self._machine.snapshot(), self._applied)
+
     def restored(self, content: Snapshot) -> None:
         """A snapshot of the leader has replaced the log. It includes the values that were not applied yet."""
         if self._applier is not None:

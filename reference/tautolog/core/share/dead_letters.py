@@ -166,7 +166,7 @@ def _records(source: Partition, runs: Sequence[Undeliverable]) -> Iterator[tuple
     last_offsets = [run.last_offset for run in runs]
     read_to = source.log_start_offset
     while (at := bisect_left(last_offsets, read_to)) < len(runs):
-        found = next(source.log.batches(max(read_to, runs[at].first_offset), skip_damaged=True), None)
+        found = next(source.log.batches(max(read_to, runs[at].first_offset)), None)
         if found is None:
             return
         batch, chunk = found

@@ -57,6 +57,10 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
     "group.share.max.size": "unit/core/groups/test_share_groups.py::test_full_group_refuses_members",
     "log.cleaner.backoff.ms": "unit/core/partition/test_replicas.py::test_compaction_removes_old_values",
     "log.cleaner.enable": "unit/core/partition/test_replicas.py::test_disabled_cleaner_compacts_nothing",
+    **dict.fromkeys(
+        ("log.scrub.bytes.per.second", "log.scrub.interval.ms"),
+        "unit/core/repair/test_scrubber.py::test_keeps_to_its_rate_and_its_interval",
+    ),
     "log.dirs": "unit/core/api/test_partition_admin.py::test_directory_has_its_configured_name",
     "max.connection.creation.rate": "unit/net/test_client_limits.py::test_refused_connections_do_not_count_for_a_rate",
     **dict.fromkeys(

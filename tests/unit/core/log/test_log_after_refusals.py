@@ -123,7 +123,7 @@ class TestWrongChecksum:
         tried = TryLog()
         tried.fill(2)
         tried.disk.rot(tried.path(0), HEADER_SIZE + 20)
-        with pytest.raises(StorageError, match="wrong checksum at position 0"):
+        with pytest.raises(StorageError, match="damaged at position 0: wrong checksum"):
             list(tried.log.batches(0))
         assert [batch.base_offset for batch, _ in tried.log.batches(0, skip_damaged=True)] == [1]
 

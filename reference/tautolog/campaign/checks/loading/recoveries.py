@@ -84,6 +84,8 @@ _RULES: Final = Rules(
                 "_written",
                 "_snapshots",
             ),  # where the next recovery begins; see `logs`
+            *("integrity", "_watch", "repairing", "overwritten"),  # damage is found again; see `repairs`
+            *("_period", "_period_start", "_recent_start"),  # a new process checks all that it reads
             "high_watermark",  # is stored from time to time, and the leader or the followers raise it again
             *("epochs", "producers"),  # see `difference_of_replicas`
             "_active",  # the last of the segments

@@ -1,0 +1,185 @@
+"""Checks a part of a log, and finds the borders of each damaged range in it. The segments must only grow meanwhile.
+
+After damaged bytes, nothing says where the next batch begins. A value may contain a whole batch, and so may a misdirected write. So a
+batch ends the range only if its offset and its epoch fit there, and if the batch after it is intact, too, or the index names it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import islice
+from typing import Final, NamedTuple
+
+from tautolog.core.log.integrity import Damage, DamagedData, Found, Integrity, Place
+from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Segment
+from tautolog.core.ports import StorageError
+from tautolog.core.records.batch import HEADER, HEADER_SIZE, Batch
+from tautolog.core.records.timestamps import mend
+from tautolog.core.slices import FILE, RECORD
+from tautolog.core.steps import Steps, bytes_cost
+
+BATCH_START: Final = re.compile(rb"(?=\x00.{7}[\x00-\x07].{7}\x02.{4}\x00)", re.DOTALL)
+"""Bytes that may begin a batch: a base offset, a length below 128 MB, an epoch, the magic byte, a checksum, attributes."""
+
+_PIECE: Final = 1 << 18
+_SECTORS: Final = 4096
+"""The step over bytes that the disk cannot read."""
+
+
+class Surveyed(NamedTuple):
+    """The offset at which the next survey continues, and the bytes and batches that this one has read."""
+
+    next_offset: int
+    size: int
+    batches: int
+
+
+def check_cost(size: int) -> int:
+    """The cost of one batch. Without the C library, its checksum takes much longer than its read."""
+    return RECORD + 8 * bytes_cost(size)
+
+
+def surveying(integrity: Integrity, offset: int, max_bytes: int) -> Steps[Surveyed]:
+    """Check the batch with `offset` and about `max_bytes` after it, within its segment. The result goes to `integrity.damages`."""
+    segment = integrity.segment_of(offset)
+    place, index_is_right = yield from _beginning(integrity, segment, offset)
+    first, found = place, list[Damage]()
+    seen: dict[int, tuple[int, int]] = {}
+    known = [damage for damage in integrity.damages if damage.segment is segment]
+
+    def is_enough() -> bool:
+        if place.offset <= offset or place.position - first.position < max_bytes:
+            return False
+        return not any(damage.start.position < place.position <= damage.end.position for damage in known)
+
+    ended = False
+    while not ended and not is_enough():
+        try:
+            for position, batch, chunk in _walk(integrity, segment, place, min(max_bytes + _SECTORS, _PIECE)):
+                place = Place(position + batch.size, batch.next_offset, batch.leader_epoch)
+                cost = mend(chunk, batch)
+                seen[batch.last_offset - segment.base_offset] = position, batch.max_timestamp
+                yield cost + check_cost(batch.size)
+                if place.position < segment.size and is_enough():
+                    break
+            else:
+                ended = True
+        except DamagedData as error:
+            place = yield from _end_of_damage(integrity, segment, error.place)
+            found.append(Damage(segment, error.place, place, error.why))
+            ended = place.position >= segment.size
+    integrity.note(segment, first.position, place.position, found)
+    if not any(damage.segment is segment for damage in integrity.damages):
+        end = MAX_RELATIVE_OFFSET if ended else place.offset - segment.base_offset
+        if not index_is_right or not _indexes_agree(segment, seen, first.offset - segment.base_offset, end):
+            yield from segment.rebuilding("damaged")
+    next_offset = integrity.end_of(segment) if ended and segment.complete else place.offset
+    return Surveyed(max(next_offset, offset + 1), place.position - first.position, len(seen))
+
+
+def _beginning(integrity: Integrity, segment: Segment, offset: int) -> Steps[tuple[Place, bool]]:
+    """A survey looks at a known range again from its start, because a repair may have made it smaller."""
+    earliest = Place(0, segment.base_offset)
+    yield FILE
+    for damage in integrity.damages:
+        if damage.segment is segment and damage.start.offset <= offset:
+            if offset < damage.end.offset or offset == damage.start.offset:
+                return damage.start, True
+            earliest = damage.end
+    try:
+        yield from segment.loading()
+        place, right = integrity.indexed_place(segment, offset, earliest)
+        # An index entry confirms only the last offset of its batch. If that batch is bad, the range may begin before it.
+        while place != earliest and not _is_intact(integrity, segment, place, 1):
+            relative = segment.index.position_before(place.position, MAX_RELATIVE_OFFSET)[1]
+            place = integrity.indexed_place(segment, segment.base_offset + relative, earliest)[0]
+            yield FILE
+    except StorageError:
+        return earliest, True
+    return place, right
+
+
+def _walk(integrity: Integrity, segment: Segment, place: Place, piece: int) -> Iterator[Found]:
+    """`Integrity.walk`, for which a batch is damaged, too, if the disk cannot read it."""
+    alone = False
+    while True:
+        try:
+            for found in integrity.walk(segment, place, piece=HEADER_SIZE if alone else piece):
+                position, batch, _ = found
+                place = Place(position + batch.size, batch.next_offset, batch.leader_epoch)
+                yield found
+        except DamagedData:
+            raise
+        except StorageError as error:  # the bad sector may be anywhere in the piece
+            if alone:
+                raise DamagedData(segment, place, f"it cannot be read: {error}") from None
+            alone = True
+        else:
+            return
+
+
+def _is_intact(integrity: Integrity, segment: Segment, place: Place, count: int) -> bool:
+    """Whether `count` batches from `place` on are intact, or all up to the end of the file."""
+    try:
+        for _ in islice(integrity.walk(segment, place, segment.size, HEADER_SIZE), count):
+            pass
+    except StorageError:
+        return False
+    return True
+
+
+def _end_of_damage(integrity: Integrity, segment: Segment, start: Place) -> Steps[Place]:
+    """Return the first place after `start` at which intact batches follow, or the end of the segment."""
+    position, piece = start.position + 1, _PIECE
+    stated = _header(integrity, segment, start.position)
+    while position < segment.size:
+        try:
+            data = integrity.storage.read(segment.log_path, position, piece + HEADER_SIZE)
+        except StorageError:
+            position, piece = position + (piece if piece == _SECTORS else 0), _SECTORS
+            yield FILE
+            continue
+        for match in BATCH_START.finditer(data):
+            at = position + match.start()
+            if match.start() < piece and match.start() + HEADER_SIZE <= len(data):
+                batch = Batch(at, *HEADER.unpack_from(data, match.start()))
+                if _continues(integrity, segment, start, stated, batch):
+                    return Place(at, batch.base_offset)
+                yield check_cost(min(batch.size, segment.size))
+        position += piece
+        yield FILE + check_cost(len(data))
+    return Place(segment.size, integrity.end_of(segment))
+
+
+def _header(integrity: Integrity, segment: Segment, position: int) -> Batch | None:
+    with suppress(StorageError):
+        data = integrity.storage.read(segment.log_path, position, HEADER_SIZE)
+        if len(data) == HEADER_SIZE:
+            return Batch(position, *HEADER.unpack_from(data))
+    return None
+
+
+def _continues(integrity: Integrity, segment: Segment, start: Place, stated: Batch | None, batch: Batch) -> bool:
+    """Whether the damage from `start` on ends before `batch`. `stated` is the header at `start`, which may be wrong."""
+    if batch.base_offset < start.offset:
+        return False
+    named = segment.index.position_before(batch.position, MAX_RELATIVE_OFFSET)
+    confirmed = named == (batch.position, batch.last_offset - segment.base_offset)
+    if not confirmed and stated is not None and stated.position + stated.size == batch.position:
+        confirmed = batch.base_offset in {start.offset + stated.last_offset_delta + 1, stated.next_offset}
+        if not confirmed and start.offset <= stated.base_offset and batch.base_offset < stated.next_offset:
+            # The two batches overlap, and in a compacted log either offset may be the wrong one.
+            confirmed = not integrity.may_have_gaps(start.offset)
+            if not confirmed:
+                return False
+    return _is_intact(integrity, segment, Place(batch.position, batch.base_offset), 1 if confirmed else 2)
+
+
+def _indexes_agree(segment: Segment, seen: dict[int, tuple[int, int]], start: int, end: int) -> bool:
+    """Compare the entries for the relative offsets from `start` to `end` with the position and the timestamp of each batch."""
+    unknown = -1, -1
+    return all(
+        seen.get(offset, unknown)[0] == position for offset, position in segment.index.between(start, end)
+    ) and all(seen.get(offset, unknown)[1] == timestamp for timestamp, offset in segment.times.between(start, end))

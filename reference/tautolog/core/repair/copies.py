@@ -1,0 +1,168 @@
+"""Both sides of the request for a copy of some batches. Any replica may ask any other one, whoever leads.
+
+The request is a Fetch on the listener for nodes, with Kafka's replica id for tools (-2). It has no session and moves no position. An
+earlier release takes the sender for an unknown follower, and refuses. The answer has only batches that its sender has just checked.
+
+The sender's log may have another history. But an epoch has one leader, so a batch with the same offset and epoch is the same batch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from typing import Final, NamedTuple, TypeAlias, TypeVar, cast
+
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
+from tautolog.core.messages.fetch import (
+    AbortedTransaction,
+    EpochEndOffset,
+    FetchableTopicResponse,
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    PartitionData,
+    ReplicaState,
+)
+from tautolog.core.node import Address, Durable, Failure, Outcome
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.results import failed
+from tautolog.core.ports import StorageError
+from tautolog.core.records.batch import Batch, batches, check, parse
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.runtime import Runtime
+from tautolog.core.steps import bytes_cost
+from tautolog.core.timers import Action
+
+REPLICA_ID: Final = -2
+CHANNEL: Final = "repair"
+MOST_BYTES: Final = 1 << 19
+TIMEOUT_MS: Final = 5000
+
+T = TypeVar("T")
+Wait: TypeAlias = Callable[[Action], object]
+"""Begins to wait for something, and calls its argument afterwards."""
+Repairing: TypeAlias = Generator[int | Wait, None, T]
+"""The steps of a repair. Each one yields its cost, `compaction.WAIT`, or a `Wait`."""
+
+
+class NoCopy(Exception):  # noqa: N818  # describes the other replica
+    """The other replica cannot help now. The text follows its name."""
+
+
+class Copy(NamedTuple):
+    """One batch of the other replica, and whether it knows it as aborted."""
+
+    batch: Batch
+    data: memoryview
+    aborted: bool
+
+
+def answer(body: FetchRequest, find: Callable[[bytes, int], Partition | None]) -> FetchResponse:
+    """Answer a request for a copy.
+
+    The answer says where `last_fetched_epoch` ends here, and names each aborted batch instead of each aborted transaction.
+    """
+    if len(body.topics) != 1 or len(body.topics[0].partitions) != 1:
+        return FetchResponse(0, ErrorCode.INVALID_REQUEST)
+    topic_id, wanted = body.topics[0].topic_id, body.topics[0].partitions[0]
+    return FetchResponse(
+        0, 0, 0, [FetchableTopicResponse("", topic_id, [_read(find(topic_id, wanted.partition), wanted)])]
+    )
+
+
+def _read(partition: Partition | None, wanted: FetchPartition) -> PartitionData:
+    if partition is None:
+        return failed(wanted.partition, ErrorCode.UNKNOWN_TOPIC_ID)
+    log = partition.log
+    try:
+        size = min(wanted.partition_max_bytes, MOST_BYTES)
+        records = log.read_checked(max(wanted.fetch_offset, log.start_offset), size, log.end_offset, at_least_one=True)
+    except StorageError:
+        return failed(wanted.partition, ErrorCode.KAFKA_STORAGE_ERROR)
+    aborted = filter(log.producers.was_aborted, batches(records)) if log.producers.aborted else ()
+    return PartitionData(
+        wanted.partition,
+        high_watermark=partition.high_watermark,
+        last_stable_offset=partition.last_stable_offset,
+        log_start_offset=log.start_offset,
+        diverging_epoch=EpochEndOffset(*log.end_offset_for_epoch(wanted.last_fetched_epoch)),
+        aborted_transactions=[AbortedTransaction(batch.producer_id, batch.base_offset) for batch in aborted],
+        records=records,
+    )
+
+
+class Source:
+    """The replica of `partition` at `address`. `last` is its last answer."""
+
+    def __init__(self, runtime: Runtime, partition: Partition, address: Address) -> None:
+        self._runtime = runtime
+        self._partition = partition
+        self._address = address
+        self.last = PartitionData()
+        self.reachable = True
+
+    def fetching(self, offset: int, max_bytes: int = MOST_BYTES, epoch: int = -1) -> Repairing[list[Copy]]:
+        """Return the next batches from `offset` on, or none at the end of that log. Raises `NoCopy`."""
+        wanted = FetchPartition(self._partition.index, -1, offset, epoch, -1, min(max_bytes, MOST_BYTES))
+        topics = [FetchTopic("", self._partition.topic_id, [wanted])]
+        body = FetchRequest(replica_state=ReplicaState(REPLICA_ID, -1), session_epoch=0, topics=topics)
+        results: list[PartitionData | str] = []
+
+        def call(resume: Action) -> None:
+            def answered(outcome: Outcome) -> None:
+                self.reachable = not isinstance(outcome, Failure)
+                results.append(_result(outcome))
+                resume()
+
+            self._runtime.call(
+                self._address,
+                CHANNEL,
+                api_keys.FETCH,
+                (17, 18),
+                body,
+                answered,
+                timeout_ms=TIMEOUT_MS,
+                after=Durable.NOTHING,
+            )
+
+        yield call
+        if isinstance(results[0], str):
+            raise NoCopy(results[0])
+        self.last = results[0]
+        copies = _copies(self.last, offset)
+        yield bytes_cost(len(self.last.records or b"")) + len(copies)
+        return copies
+
+
+def _result(outcome: Outcome) -> PartitionData | str:
+    if isinstance(outcome, Failure):
+        return "does not answer"
+    message = cast("FetchResponse", outcome.message)
+    if message.error_code or not message.responses or not message.responses[0].partitions:
+        return f"refuses the request with error {message.error_code}"
+    data = message.responses[0].partitions[0]
+    data.records = bytes(data.records or b"")  # the server uses its buffer again after this step
+    if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
+        return "has a damaged log, too"
+    if data.error_code == ErrorCode.UNKNOWN_TOPIC_ID:
+        return "has not opened its log"
+    return "runs an earlier release, which gives no copies" if data.error_code else data
+
+
+def _copies(data: PartitionData, offset: int) -> list[Copy]:
+    records, copies = memoryview(data.records or b""), list[Copy]()
+    aborted = {one.first_offset for one in data.aborted_transactions or ()}
+    try:
+        for batch in batches(records):
+            if (
+                batch.next_offset <= offset
+                or (copies and batch.base_offset < offset)
+                or not check(records, batch.position, batch)
+            ):
+                raise NoCopy("has sent a damaged batch")
+            offset, own = batch.next_offset, records[batch.position : batch.position + batch.size]
+            copies.append(Copy(parse(own), own, batch.base_offset in aborted))
+    except RecordsError:
+        raise NoCopy("has sent a damaged batch") from None
+    return copies

@@ -1,0 +1,342 @@
+"""Repairs a damaged range if the other replica has other batches there, because each replica compacts by itself.
+
+Its batches cannot simply take the place of the damaged ones:
+
+* It may have removed a tombstone or a marker in the range, while this log still has the older records. A deleted key would return. So
+  this log first drops all earlier records that the other replica has dropped, segment by segment from the start, as the cleaner does.
+* It may still have a record in the range whose tombstone or marker this log has removed. Such a record is left out.
+
+Each segment is replaced in the cleaner's way, so each state in between is a valid compaction, also after a crash.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from tautolog.core.log.compaction import CLEANED, WAIT, Stopped
+from tautolog.core.log.integrity import Damage, Place
+from tautolog.core.log.log import Log
+from tautolog.core.log.rewriting import cleaned_batch
+from tautolog.core.log.segment import Segment
+from tautolog.core.log.survey import check_cost
+from tautolog.core.messages._base import Buffer
+from tautolog.core.ports import StorageError
+from tautolog.core.records.batch import HEADER_SIZE, MAX_TIMESTAMP, NO_PRODUCER_ID, NO_SEQUENCE, Batch, parse
+from tautolog.core.records.codecs import Codec, packing, unpacked
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.records.record import Span, seal, spans
+from tautolog.core.records.timestamps import mend
+from tautolog.core.repair.copies import Copy, NoCopy, Repairing, Source
+from tautolog.core.runtime import Runtime
+from tautolog.core.steps import SPAN, Steps, bytes_cost
+
+MOST_BYTES: Final = 128 << 20
+"""The copies for one segment are held in memory."""
+_PIECE: Final = 1 << 18
+_CATCH_UP: Final = 10, 200
+"""How often and how many milliseconds to wait for a follower to learn the high watermark."""
+
+
+class Merge:
+    """One attempt for the first damaged segment of `log`. It calls `swapped` right after each of its own changes of the segments."""
+
+    def __init__(self, runtime: Runtime, log: Log, source: Source, swapped: Callable[[], None]) -> None:
+        self._runtime = runtime
+        self._log = log
+        self._source = source
+        self._swapped = swapped
+        self._segment = log.integrity.unrepaired[0].segment
+        self._damages = [damage for damage in log.integrity.damages if damage.segment is self._segment]
+        self._stable = log.producers.last_stable_offset(log.high_watermark)
+        self._ahead: deque[Copy] = deque()
+        """The other replica's batches from the one that the rewriting has reached."""
+
+    def run(self) -> Repairing[None]:
+        """Raises `NoCopy` and `StorageError`. The log is valid after each error."""
+        log, segment = self._log, self._segment
+        if self._damages[-1].end.offset > self._stable:
+            raise NoCopy("has other batches at these offsets, and they are not committed yet")
+        yield from self._comparing_histories()
+        copies = yield from self._copying()
+        lacking = self._first_incomplete(copies)
+        if lacking is not None:
+            self._check_removals(lacking, copies)
+        kept = {copy.batch.base_offset: copy.data for copy in copies}
+        if copies and log.integrity.may_have_gaps(self._damages[0].start.offset):
+            kept = yield from self._without_deleted(copies)
+            if [copy.data for copy in (yield from self._copying())] != [copy.data for copy in copies]:
+                raise NoCopy("has just compacted these offsets")  # and perhaps removed a tombstone before it was read
+        yield from self._closing()
+        if lacking is not None:
+            for earlier in log.segments[: log.segments.index(segment)]:
+                if log.integrity.end_of(earlier) > log.start_offset:
+                    yield from self._rewriting(earlier, {}, compared_to=segment.base_offset)
+        log.clean_again_from(self._damages[0].start.offset)
+        yield from self._rewriting(segment, kept, compared_to=0 if lacking is None else self._damages[-1].start.offset)
+
+    # what the other replica has
+
+    def _comparing_histories(self) -> Repairing[None]:
+        """A missing batch means compaction only if the other log is the same up to the stable offset of this one."""
+        source, epoch = self._source, self._log.epochs.epoch_at(self._stable - 1)
+        for _ in range(_CATCH_UP[0]):
+            yield from source.fetching(self._stable, 1, epoch)
+            if source.last.last_stable_offset >= self._stable:
+                break
+            yield partial(self._runtime.after, _CATCH_UP[1])
+        else:
+            raise NoCopy("is not in sync")
+        if source.last.diverging_epoch.epoch != epoch or source.last.diverging_epoch.end_offset < self._stable:
+            raise NoCopy("has other records at these offsets")
+
+    def _copying(self) -> Repairing[list[Copy]]:
+        found, size = [], 0
+        for damage in self._damages:
+            offset = max(damage.start.offset, self._log.start_offset)
+            while offset < damage.end.offset:
+                copies = yield from self._next(offset)
+                offset = copies[-1].batch.next_offset
+                for copy in copies:
+                    if copy.batch.base_offset < damage.end.offset:
+                        if copy.batch.base_offset < damage.start.offset or copy.batch.next_offset > damage.end.offset:
+                            raise NoCopy("has other batches around these offsets")
+                        found.append(copy)
+                        size += copy.batch.size
+                if size > MOST_BYTES:
+                    raise NoCopy(f"has compacted these offsets differently, and they have more than {MOST_BYTES} bytes")
+        return found
+
+    def _next(self, offset: int) -> Repairing[list[Copy]]:
+        """Return some batches. The cleaner keeps the last offset of a log, so there is one below the stable offset."""
+        copies = yield from self._source.fetching(offset)
+        if self._source.last.log_start_offset > offset:
+            raise NoCopy("has deleted these or earlier offsets")
+        if not copies or self._source.last.last_stable_offset < self._stable:
+            raise NoCopy("is not in sync")
+        return copies
+
+    def _first_incomplete(self, copies: list[Copy]) -> Damage | None:
+        """Return the first range of which the other replica lacks a record."""
+        for damage in self._damages:
+            start, end = max(damage.start.offset, self._log.start_offset), damage.end.offset
+            whole = (copy.batch for copy in copies if copy.batch.record_count == copy.batch.last_offset_delta + 1)
+            covered = sum(max(min(batch.next_offset, end) - max(batch.base_offset, start), 0) for batch in whole)
+            if covered < end - start:
+                return damage
+        return None
+
+    def _check_removals(self, lacking: Damage, copies: list[Copy]) -> None:
+        if not self._log.integrity.may_have_gaps(lacking.start.offset):
+            raise NoCopy("lacks records at these offsets")
+        offsets = {copy.batch.base_offset for copy in copies}
+        for damage in self._damages:
+            for aborted in self._log.producers.aborted_between(damage.start.offset, damage.end.offset):
+                # Consumers would get this transaction as aborted, never see its end, and skip the producer's later records.
+                if aborted.last_offset < damage.end.offset and aborted.last_offset not in offsets:
+                    raise NoCopy("has removed the marker of a transaction at these offsets")
+
+    def _without_deleted(self, copies: list[Copy]) -> Repairing[dict[int, memoryview]]:
+        """Return the copies by their offsets, without the records that this log must not get back."""
+        log = self._log
+        wanted: list[Copy] = []
+        keys: set[bytes] = set()
+        for copy in copies:
+            batch = copy.batch
+            forgotten = copy.aborted and not batch.is_control and not log.producers.was_aborted(batch)
+            never_had = batch.leader_epoch != log.epochs.epoch_at(batch.last_offset)
+            if not forgotten and not never_had and (batch.record_count or log.producers.is_last(batch)):
+                wanted.append(copy)
+                keys.update(key for _, key, _ in _keys(copy.data, batch))
+                yield batch.record_count * SPAN
+        deleted, unmarked = yield from self._removed_ends(wanted, keys)
+        kept: dict[int, memoryview] = {}
+        for batch, data, _ in wanted:
+            if batch.base_offset not in unmarked:
+                gone = {offset for offset, key, _ in _keys(data, batch) if offset < deleted.get(key, -1)}
+                if (rest := (yield from self._without(batch, data, gone))) is not None:
+                    kept[batch.base_offset] = memoryview(rest)
+        return kept
+
+    def _removed_ends(self, wanted: list[Copy], keys: set[bytes]) -> Repairing[tuple[dict[bytes, int], set[int]]]:
+        """Read the rest of the other log, for tombstones and markers that this one no longer has.
+
+        Return the offset of such a tombstone for each key, and the offsets of the batches with such a marker.
+        """
+        offsets = {copy.batch.base_offset for copy in wanted}
+        deleted: dict[bytes, int] = {}
+        unmarked: set[int] = set()
+        waiting: dict[int, list[int]] = {}  # producer id -> the wanted batches of its current transaction
+        offset = max(self._damages[0].start.offset, self._log.start_offset)
+        while wanted and offset < self._stable:
+            for batch, data, aborted in (yield from self._next(offset)):
+                offset = batch.next_offset
+                if offset > self._stable:
+                    break
+                if batch.is_control:
+                    ended = waiting.pop(batch.producer_id, [])
+                    if ended and batch.base_offset not in offsets and not self._has(batch.base_offset):
+                        unmarked.update(ended)
+                    continue
+                if batch.base_offset in offsets:
+                    if batch.is_transactional:
+                        waiting.setdefault(batch.producer_id, []).append(batch.base_offset)
+                elif not aborted:
+                    tombstones = ((at, key) for at, key, is_tombstone in _keys(data, batch) if is_tombstone)
+                    deleted |= {key: at for at, key in tombstones if key in keys and not self._has(at)}
+                yield batch.record_count * SPAN
+        return deleted, unmarked
+
+    def _has(self, offset: int) -> bool:
+        """Whether this log has an intact record at an offset."""
+        with suppress(StorageError):
+            for batch, chunk in self._log.batches(offset):
+                if batch.is_control:
+                    return batch.base_offset == offset
+                return any(at == offset for at, _, _ in _keys(chunk, batch))
+        return False
+
+    # writing
+
+    def _closing(self) -> Repairing[None]:
+        log = self._log
+        if not log.may_replace(self._segment):
+            if not self._segment.complete:
+                log.roll(self._runtime.now)
+            yield from log.checkpointing()
+            yield WAIT
+            if not log.may_replace(self._segment):
+                raise StorageError("the log has no checkpoint behind the damage yet")
+
+    def _rewriting(self, segment: Segment, copies: dict[int, memoryview], *, compared_to: int) -> Repairing[None]:
+        """Replace a segment by one with `copies` in its damaged ranges. Below `compared_to`, it keeps what the other replica has."""
+        log, storage, path = self._log, self._runtime.storage, segment.path(CLEANED)
+        target, out = log.segment_like(segment), bytearray()
+        end_offset, changed = segment.base_offset, segment is self._segment
+
+        def add(data: Buffer) -> int:
+            nonlocal end_offset
+            header = parse(data)
+            cost = mend(data, header)
+            target.note(header, target.size)
+            end_offset = header.next_offset
+            out.extend(data)
+            if len(out) >= _PIECE:
+                storage.append(path, bytes(out))
+                out.clear()
+            return cost + check_cost(header.size)
+
+        storage.remove(path)
+        try:
+            for batch, data in self._merged(segment, copies):
+                rest: Buffer | None = data
+                if log.start_offset <= batch.base_offset < compared_to and not batch.is_control:
+                    rest = yield from self._intersected(batch, data)
+                changed = changed or rest is not data
+                yield check_cost(batch.size) if rest is None else add(rest)
+            if changed:
+                # A scan of the log takes a gap between two segments for lost data.
+                if end_offset < log.integrity.end_of(segment):
+                    add(self._empty_batch(log.integrity.end_of(segment) - 1, target.largest[0]))
+                storage.append(path, bytes(out))
+                for step in log.swapping(segment, target):
+                    self._swapped()
+                    yield step
+                self._swapped()
+            storage.remove(path)
+        except (Exception, Stopped):
+            if log.segments:  # or the folder may belong to another log by now
+                with suppress(StorageError):
+                    storage.remove(path)
+            raise
+
+    def _merged(self, segment: Segment, copies: dict[int, memoryview]) -> Iterator[tuple[Batch, Buffer]]:
+        integrity, place = self._log.integrity, Place(0, segment.base_offset)
+        for damage in [*(known for known in integrity.damages if known.segment is segment), None]:
+            try:
+                for _, batch, chunk in integrity.walk(
+                    segment, place, segment.size if damage is None else damage.start.position
+                ):
+                    place = Place(0, batch.next_offset)
+                    data = memoryview(chunk)[batch.position : batch.position + batch.size]
+                    yield parse(data), data
+            except StorageError:
+                integrity.suspect(place.offset)
+                raise
+            if damage is not None:
+                place = damage.end
+                yield from (
+                    (parse(data), data) for at, data in copies.items() if damage.start.offset <= at < place.offset
+                )
+
+    def _intersected(self, batch: Batch, data: Buffer) -> Repairing[Buffer | None]:
+        """Return a batch of this log without the records that the other replica has removed."""
+        ahead = self._ahead
+        while not ahead or ahead[0].batch.next_offset <= batch.base_offset:
+            if ahead:
+                ahead.popleft()
+            else:
+                ahead += yield from self._next(batch.base_offset)
+        other = ahead[0]
+        if other.batch.base_offset != batch.base_offset:
+            return None
+        if other.batch.crc == batch.crc:
+            return data
+        if not other.batch.record_count:
+            return other.data
+        theirs = {offset for offset, _, _ in _keys(other.data, other.batch)}
+        return (yield from self._without(batch, data, {offset for offset, _, _ in _keys(data, batch)} - theirs))
+
+    def _without(self, batch: Batch, data: Buffer, offsets: set[int]) -> Steps[Buffer | None]:
+        """Return a batch without the records at these offsets, or None if none is left."""
+        yield batch.record_count * SPAN
+        if not offsets:
+            return data
+
+        def keeps(span: Span) -> bool:
+            return batch.base_offset + span.offset_delta not in offsets
+
+        horizon_ms = min(self._runtime.now.wall_ms + self._log.config.delete_retention_ms, MAX_TIMESTAMP)
+        buffer, plain = unpacked(data, batch)
+        yield bytes_cost(plain.size)
+        rest = yield from cleaned_batch(buffer, plain, keeps, horizon_ms)
+        if not isinstance(rest, bytearray):
+            return data if rest else None
+        if batch.compression:
+            rest, _ = yield from packing(rest, parse(rest), memoryview(rest)[HEADER_SIZE:], Codec(batch.compression))
+        return rest
+
+    def _empty_batch(self, offset: int, timestamp: int) -> bytearray:
+        out = bytearray(HEADER_SIZE)
+        seal(
+            out,
+            base_offset=offset,
+            leader_epoch=self._log.epochs.epoch_at(offset),
+            attributes=0,
+            last_offset_delta=0,
+            base_timestamp=timestamp,
+            max_timestamp=timestamp,
+            producer_id=NO_PRODUCER_ID,
+            producer_epoch=-1,
+            base_sequence=NO_SEQUENCE,
+            record_count=0,
+        )
+        return out
+
+
+def _keys(chunk: Buffer, batch: Batch) -> list[tuple[int, bytes, bool]]:
+    """The offset and the key of each record with a key, and whether it is a tombstone. As for the cleaner, an unreadable batch has none."""
+    if batch.is_control:
+        return []
+    try:
+        buffer, plain = unpacked(chunk, batch)
+        return [
+            (batch.base_offset + span.offset_delta, bytes(buffer[span.key_start : span.key_end]), span.value_end < 0)
+            for span in spans(buffer, plain)
+            if span.key_end >= 0
+        ]
+    except RecordsError:
+        return []

@@ -1,0 +1,112 @@
+"""Checks the metadata log and its snapshot, and repairs them without another node: the applied metadata is in memory.
+
+A new snapshot replaces a damaged one. It also replaces damaged records, whose segment is then deleted. That must happen while the node
+runs, because a start cuts the log at its first damaged batch and refuses a damaged snapshot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from tautolog.core.log.survey import check_cost, surveying
+from tautolog.core.ports import StorageError
+from tautolog.core.problems import OwnProblem
+from tautolog.core.quorum.quorum import Quorum
+from tautolog.core.quorum.snapshots import SnapshotId
+from tautolog.core.records.batch import batches, check
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.runtime import Runtime
+from tautolog.core.steps import Steps, restarting
+
+AGAIN_MS: Final = 1000
+ADVICE: Final = 'Check the disk. If this stays, give the node an empty directory, as in the guide "Replace a disk".'
+_PIECE: Final = 1 << 20
+
+
+class MetadataRepair:
+    """The check and the repair of the files of `quorum`."""
+
+    def __init__(self, runtime: Runtime, quorum: Quorum) -> None:
+        self._runtime = runtime
+        self._quorum = quorum
+        self._files = quorum.log.files
+        self._bad_snapshot: SnapshotId | None = None
+        self._problem = ""
+        self._soon = False
+        quorum.log.watch.suspected = lambda _: self._check_soon(0)
+        runtime.problems.watch(self._problems)
+
+    def _problems(self) -> Iterator[OwnProblem]:
+        if self._problem:
+            yield OwnProblem("damaged-segment", f"has damaged metadata: {self._problem}", ADVICE)
+
+    def _check_soon(self, delay_ms: int) -> None:
+        def checking() -> Steps[None]:
+            try:
+                yield from self.checking()
+            finally:
+                self._soon = False
+            if self._problem:
+                self._check_soon(AGAIN_MS)
+
+        def start() -> None:
+            self._runtime.slices.start("the check of the metadata", checking())
+
+        if not self._soon:
+            self._soon = True
+            self._runtime.after(delay_ms, start)
+
+    def checking(self) -> Steps[int]:
+        """Check all files, begin their repair if necessary, and return their size."""
+        log = self._quorum.log
+        try:
+            yield from restarting(self._checking_log, lambda: self._files.version)
+        except StorageError as error:
+            self._runtime.report("warning", f"the metadata log was not checked: {error}")
+        self._files.integrity.suspicions.clear()
+        snapshot = log.snapshot
+        intact = not snapshot.offset or (yield from self._is_intact(snapshot)) or (yield from self._is_intact(snapshot))
+        self._bad_snapshot = None if intact or snapshot != log.snapshot else snapshot
+        damages = self._files.integrity.damages
+        problem = str(damages[0]) if damages else "" if self._bad_snapshot is None else snapshot.path
+        if problem and not self._problem:
+            self._runtime.report("error", f"the metadata is damaged: {problem}")
+        elif self._problem and not problem:
+            self._runtime.report("warning", f"the metadata is repaired: {self._problem}")
+        self._problem = problem
+        if problem:
+            self._check_soon(AGAIN_MS)
+            self._repair()
+        return self._files.size_bytes + log.snapshot_bytes
+
+    def _checking_log(self) -> Steps[None]:
+        """A start reads the first segment from its beginning, so damage below the start of the log counts, too."""
+        files = self._files
+        offset, end = files.segments[0].base_offset if files.segments else files.end_offset, files.end_offset
+        while offset < end:
+            offset = (yield from surveying(files.integrity, offset, _PIECE)).next_offset
+
+    def _is_intact(self, snapshot: SnapshotId) -> Steps[bool]:
+        storage, complete = self._runtime.storage, False
+        try:
+            data = storage.read(snapshot.path, 0, storage.size(snapshot.path))
+            for batch in batches(data):
+                if not check(data, batch.position, batch):
+                    return False
+                complete = batch.is_control and batch.position > 0  # the footer
+                yield check_cost(batch.size)
+        except (StorageError, RecordsError):
+            return False
+        return complete
+
+    def _repair(self) -> None:
+        files = self._files
+        try:
+            if any(not damage.segment.complete for damage in files.integrity.damages):
+                files.roll(self._runtime.now)
+            files.drop_segments_below_start()
+        except StorageError as error:
+            self._runtime.report("warning", f"the metadata is not repaired yet: {error}")
+        if files.integrity.damages or self._bad_snapshot is not None:
+            self._quorum.write_snapshot_now()

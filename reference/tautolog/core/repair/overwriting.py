@@ -1,0 +1,92 @@
+"""Repairs a damaged range in place, with the very batches that were there.
+
+Only damaged bytes change, so a crash at any point leaves no more damage than there was. It needs no free space and no closed segment,
+and the disk replaces a bad sector when it is written.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tautolog.core.log.integrity import Damage, Place
+from tautolog.core.log.log import Log
+from tautolog.core.ports import StorageError
+from tautolog.core.records.batch import HEADER, HEADER_SIZE, Batch, check
+from tautolog.core.repair.copies import Copy, NoCopy, Repairing, Source
+from tautolog.core.slices import FILE
+from tautolog.core.steps import bytes_cost
+
+_LARGEST_SEGMENT = 2**31 - 1
+
+
+def overwriting(log: Log, damage: Damage, source: Source) -> Repairing[bool]:
+    """Write as much of the range as `source` has. Return False if it has other batches there. Raises `NoCopy` and `StorageError`."""
+    place, end = damage.start, damage.end
+    while place.offset < end.offset:
+        at_end = end.position >= damage.segment.size and damage.segment.complete  # the file may have lost its end
+        copies = yield from source.fetching(place.offset, _LARGEST_SEGMENT if at_end else end.position - place.position)
+        if source.last.log_start_offset > max(place.offset, log.start_offset):
+            raise NoCopy("has deleted these offsets")
+        if not copies:
+            raise NoCopy("does not have these offsets")
+        copies = [copy for copy in copies if copy.batch.next_offset <= end.offset]
+        if not log.integrity.may_have_gaps(place.offset) and copies and not _has_own_epoch(log, copies[0].batch):
+            raise NoCopy("has other records at these offsets")
+        same = _complete(log, damage, place, copies, grows=at_end) or list(_recognised(log, damage, place, copies))
+        if not same:
+            return False
+        data, last = b"".join(copy.data for copy in same), same[-1].batch
+        if (
+            _stored(log, damage, place.position, len(data)) != data
+        ):  # a power cut could spoil even a write of the same bytes
+            log.overwrite(damage.segment, place.position, data)
+        place = Place(place.position + len(data), last.next_offset)
+        yield FILE + 2 * bytes_cost(len(data))
+        if place.position == end.position and not at_end:
+            return True
+    return place.position >= end.position
+
+
+def _has_own_epoch(log: Log, batch: Batch) -> bool:
+    return batch.last_offset < log.start_offset or batch.leader_epoch == log.epochs.epoch_at(batch.last_offset)
+
+
+def _complete(log: Log, damage: Damage, place: Place, copies: list[Copy], *, grows: bool) -> list[Copy]:
+    """Return the first copies, if compaction has removed nothing from them there or here."""
+    found, (position, offset, _) = [], place
+    for copy in copies:
+        batch = copy.batch
+        whole = batch.base_offset == offset and batch.record_count == batch.last_offset_delta + 1
+        if not whole or not _has_own_epoch(log, batch):
+            break
+        found.append(copy)
+        position, offset = position + batch.size, batch.next_offset
+    if (position, offset) == damage.end[:2]:
+        return found
+    fits = position <= (_LARGEST_SEGMENT if grows else damage.end.position)
+    return found if fits and not log.integrity.may_have_gaps(place.offset) else []
+
+
+def _recognised(log: Log, damage: Damage, place: Place, copies: list[Copy]) -> Iterator[Copy]:
+    """Yield the copies that the damaged bytes prove to be theirs: either the stored checksum or the stored records are still right."""
+    position, offset, _ = place
+    for copy in copies:
+        batch = copy.batch
+        if position + batch.size > damage.end.position or not _has_own_epoch(log, batch):
+            continue
+        stored = _stored(log, damage, position, batch.size)
+        if len(stored) < max(batch.size, HEADER_SIZE):
+            continue
+        header = Batch(0, *HEADER.unpack_from(stored))
+        # Two batches can be equal except for their offsets.
+        placed = batch.base_offset in {offset, header.base_offset}
+        if placed and (header.crc == batch.crc or check(stored, 0, batch)):
+            position, offset = position + batch.size, batch.next_offset
+            yield copy
+
+
+def _stored(log: Log, damage: Damage, position: int, size: int) -> bytes:
+    try:
+        return bytes(log.integrity.storage.read(damage.segment.log_path, position, size))
+    except StorageError:
+        return b""

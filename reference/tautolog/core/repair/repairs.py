@@ -1,0 +1,265 @@
+"""Repairs the logs of this broker that have a suspicion or damage, and tells the operator about those that it cannot repair.
+
+An attempt surveys the suspicions, asks each other replica for each damaged range, and surveys the range again. Damage counts as repaired
+only after that. If some is left, the next attempt follows after a pause, because a replica may return, catch up or be repaired itself.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from tautolog.core.log.compaction import WAIT, Stopped
+from tautolog.core.log.integrity import Damage, Watch
+from tautolog.core.log.survey import surveying
+from tautolog.core.messages.fetch import FetchRequest, FetchResponse
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.node import CONTROLLERS, Durable
+from tautolog.core.partition.partition import Partition
+from tautolog.core.ports import StorageError
+from tautolog.core.problems import OwnProblem
+from tautolog.core.repair import copies
+from tautolog.core.repair.copies import NoCopy, Repairing, Source
+from tautolog.core.repair.merging import Merge
+from tautolog.core.repair.overwriting import overwriting
+from tautolog.core.runtime import Runtime
+from tautolog.core.slices import Work
+from tautolog.core.topic_partition import TopicPartition
+
+PAUSE_MS: Final = 250, 10_000
+"""The first and the longest pause between two attempts for one log."""
+REMIND_MS: Final = 600_000
+"""The time between two lines in the log about damage that stays."""
+AT_ONCE: Final = 4
+"""The attempts that run at the same time, so that one silent replica does not hold up all repairs."""
+ADVICE: Final = (
+    "Start or upgrade the other replicas; the broker then repairs itself. Without a good copy, reset the groups to an offset after "
+    'the damage, or delete the records up to it. Check the disk. See the guide "Repair a damaged log".'
+)
+
+
+class _Case:
+    """One log with a suspicion or with damage."""
+
+    def __init__(self, partition: Partition) -> None:
+        self.partition = partition
+        self.log = partition.log
+        self.version = self.log.version
+        self.steps: Repairing[None] | None = None
+        self.pause_ms = PAUSE_MS[0]
+        self.reported: list[Damage] = []
+        self.obstacle = "its repair has begun"
+        self.remind_ms = 0
+
+
+class Repairs:
+    """The repairs of `partitions`. `found` and `repaired` count damaged ranges since the start."""
+
+    def __init__(
+        self, runtime: Runtime, metadata: Metadata, partitions: Mapping[TopicPartition, Partition], watch: Watch
+    ) -> None:
+        self._runtime = runtime
+        self._metadata = metadata
+        self._partitions = partitions
+        self._suspected: dict[str, None] = {}
+        self._cases: dict[str, _Case] = {}
+        self._due: deque[_Case] = deque()
+        self._running = 0
+        self.found = self.repaired = 0
+        watch.suspected = self.look_at
+        runtime.problems.watch(self._problems)
+
+    @property
+    def unrepaired(self) -> int:
+        """The number of damaged ranges."""
+        return sum(len(case.log.integrity.unrepaired) for case in self._cases.values() if self._is_open(case))
+
+    def answer(self, body: FetchRequest) -> FetchResponse:
+        """Give another replica a copy of some batches."""
+        return copies.answer(body, self._find)
+
+    def _find(self, topic_id: bytes, index: int) -> Partition | None:
+        topic = self._metadata.image.by_id.get(topic_id)
+        partition = None if topic is None else self._partitions.get((topic.name, index))
+        return partition if partition is not None and partition.topic_id == topic_id else None
+
+    def _problems(self) -> Iterator[OwnProblem]:
+        damaged = [case for case in self._cases.values() if self._is_open(case) and case.log.integrity.unrepaired]
+        for case in damaged:
+            partition, (first, *more) = case.partition, case.log.integrity.unrepaired
+            others = f" (and {len(more)} more ranges)" if more else ""
+            text = f"has a damaged log: {first}{others}; {case.obstacle}"
+            yield OwnProblem("damaged-segment", text, ADVICE, ((partition.topic, partition.index),))
+
+    # when an attempt runs
+
+    def look_at(self, folder: str) -> None:
+        """Begin an attempt soon. The caller may be in the middle of a read, or of the opening of this log."""
+        if not self._suspected:
+            self._runtime.after(0, self._take_suspected)
+        self._suspected[folder] = None
+
+    def _take_suspected(self) -> None:
+        folders, self._suspected = self._suspected, {}
+        for partition in [one for one in self._partitions.values() if one.log.folder in folders]:
+            case = self._cases.get(partition.log.folder)
+            if case is None or case.log is not partition.log:
+                case = self._cases[partition.log.folder] = _Case(partition)
+                self._queue(case)
+
+    def _queue(self, case: _Case) -> None:
+        self._due.append(case)
+        self._begin_due()
+
+    def _begin_due(self) -> None:
+        while self._due and self._running < AT_ONCE:
+            case = self._due.popleft()
+            self._running += 1
+            case.steps, case.version = self._attempt(case), case.log.version
+            self._continue(case)
+
+    def _is_open(self, case: _Case) -> bool:
+        partition = case.partition
+        return self._partitions.get((partition.topic, partition.index)) is partition and partition.log is case.log
+
+    def _continue(self, case: _Case) -> None:
+        self._runtime.slices.start(f"the repair of {case.log.folder}", self._driving(case), partial(self._end, case))
+
+    def _driving(self, case: _Case) -> Work:
+        """Run an attempt until it waits. It ends early if the segments have changed, because it has positions in them."""
+        while case.steps is not None and self._is_open(case) and case.version == case.log.version:
+            try:
+                step = next(case.steps, None)
+            except StorageError as error:
+                case.obstacle = f"its repair has failed: {error}"
+                break
+            if step is None:
+                break
+            if step == WAIT:
+                self._runtime.when_durable(partial(self._continue, case), Durable.DATA)
+                return
+            if not isinstance(step, int):
+                step(partial(self._continue, case))
+                return
+            yield step
+        self._end(case)
+
+    def _end(self, case: _Case) -> None:
+        steps, case.steps, integrity = case.steps, None, case.log.integrity
+        if steps is None:
+            return
+        self._running -= 1
+        self._runtime.after(0, self._begin_due)
+        with suppress(Stopped):
+            steps.throw(Stopped())
+        case.log.repairing = False
+        if self._is_open(case):
+            self._report(case)
+            if integrity.unrepaired or integrity.suspicions:
+                self._remind(case)
+                self._runtime.after(case.pause_ms, partial(self._queue, case))
+                case.pause_ms = min(2 * case.pause_ms, PAUSE_MS[1])
+                return
+        if self._cases.get(case.log.folder) is case:
+            del self._cases[case.log.folder]
+
+    # one attempt
+
+    def _attempt(self, case: _Case) -> Repairing[None]:
+        log, integrity = case.log, case.log.integrity
+        for offset in [*integrity.suspicions, *(damage.start.offset for damage in integrity.unrepaired)]:
+            if log.segments and offset < log.end_offset:
+                yield from surveying(integrity, offset, 1)
+            integrity.suspicions.pop(offset, None)
+        self._report(case)
+        if not integrity.unrepaired:
+            return
+        log.begin_repair()
+        if log.recovery_point < integrity.unrepaired[-1].end.offset:
+            yield from log.checkpointing()  # after a crash, the start would cut the log at the damage
+        obstacles = []
+        for node_id in self._others(case.partition):
+            try:
+                yield from self._repairing(case, node_id)
+            except NoCopy as obstacle:
+                obstacles.append(f"broker {node_id} {obstacle}")
+            if not integrity.unrepaired:
+                return
+        case.obstacle = f"there is no good copy: {', '.join(obstacles) or 'the partition has no other replica'}"
+
+    def _others(self, partition: Partition) -> list[int]:
+        others = [node_id for node_id in partition.replicas if node_id != partition.node_id]
+        return sorted(others, key=lambda node_id: node_id not in partition.isr)
+
+    def _repairing(self, case: _Case, node_id: int) -> Repairing[None]:
+        """Repair what one replica can. Raises `NoCopy` if some damage is left."""
+        broker = self._metadata.image.brokers.get(node_id)
+        address = None if broker is None else broker.endpoint(CONTROLLERS)
+        if broker is None or address is None:
+            raise NoCopy("is not registered")
+        log, integrity = case.log, case.log.integrity
+        source = Source(self._runtime, case.partition, address)
+        obstacle, different = None, False
+        for damage in integrity.unrepaired:
+            written = log.overwritten
+            try:
+                different |= not (yield from overwriting(log, damage, source))
+            except NoCopy as error:  # it may still have the other ranges
+                obstacle = error
+            yield from self._confirming(case, damage, log.overwritten - written)
+            if obstacle is not None and not source.reachable:
+                raise obstacle
+
+        def swapped() -> None:
+            case.version = log.version
+
+        while different and integrity.unrepaired:
+            yield from Merge(self._runtime, log, source, swapped).run()
+        if integrity.unrepaired:
+            raise obstacle or NoCopy("has a copy, but the disk does not keep it")
+
+    def _confirming(self, case: _Case, damage: Damage, size: int) -> Repairing[None]:
+        log, segment = case.log, damage.segment
+        if size:
+            yield WAIT
+        yield from surveying(log.integrity, damage.start.offset, size + 1)
+        if not any(known.segment is segment for known in log.integrity.damages):
+            self._report(case)
+            try:
+                yield from segment.rebuilding(None)  # the indexes may have been built from the damaged bytes
+            except StorageError:  # there may be more damage in this segment
+                yield from surveying(log.integrity, segment.base_offset, segment.size)
+
+    # for the operator
+
+    def _report(self, case: _Case) -> None:
+        """Write a line for each range that is new, and for each one that is gone."""
+        integrity = case.log.integrity
+        known = integrity.unrepaired
+        for damage in known:
+            if not any(_overlap(damage, old) for old in case.reported):
+                self.found += 1
+                self._runtime.report("error", f"a log is damaged: {damage}")
+        for old in case.reported:
+            if not any(_overlap(damage, old) for damage in known):
+                deleted = old.end.offset <= case.log.start_offset or old.start.offset >= case.log.end_offset
+                self.repaired += not deleted
+                result = "damaged records are no longer part of their log" if deleted else "a log is repaired"
+                self._runtime.report("warning", f"{result}: {old}")
+        case.reported = known
+        integrity.store()
+
+    def _remind(self, case: _Case) -> None:
+        now_ms = self._runtime.now.monotonic_ms
+        if case.reported and case.pause_ms > PAUSE_MS[0] and now_ms >= case.remind_ms:
+            case.remind_ms = now_ms + REMIND_MS
+            self._runtime.report("error", f"{case.log.folder} stays damaged, and {case.obstacle}. {ADVICE}")
+
+
+def _overlap(one: Damage, other: Damage) -> bool:
+    return one.start.offset == other.start.offset or (
+        one.start.offset < other.end.offset and other.start.offset < one.end.offset
+    )

@@ -1,0 +1,149 @@
+"""A replica that has compacted differently repairs a log, and no deleted key or aborted record returns."""
+
+import random
+
+import pytest
+
+from support.damaged_cluster import DamagedCluster
+from tautolog.core.records.control import ControlType, EndMarker
+from tautolog.core.records.record import batch_records
+
+COMPACTED = {
+    "log_cleanup_policy": "compact",
+    "log_cleaner_enable": "false",  # each test says who cleans
+    "log_cleaner_delete_retention_ms": 0,
+    "log_cleaner_min_cleanable_ratio": 0,
+    "brokers": 2,
+}
+
+
+def clean(world, node_id):
+    """Write one more batch, and let one replica clean all before it."""
+    world.write((b"filler", b""))
+    world.run(520)
+    world.roll(node_id)
+    for _ in range(2):
+        world.act(node_id, lambda broker: world.log(node_id).compact(broker.now))
+        while world.log(node_id).cleaner_waits:
+            world.run(5)
+            world.act(node_id, lambda broker: world.log(node_id).compact(broker.now))
+
+
+def table(world, node_id):
+    """What a consumer of committed records builds. Each transaction in the log must have its marker."""
+    log, values, unmarked = world.log(node_id), {}, set()
+    for batch, chunk in log.batches(0):
+        if batch.is_control:
+            unmarked.discard(batch.producer_id)
+            continue
+        if batch.is_transactional:
+            unmarked.add(batch.producer_id)
+        if not log.producers.was_aborted(batch):
+            values |= {
+                bytes(record.key): record.value and bytes(record.value) for record in batch_records(chunk, batch)
+            }
+    assert not unmarked
+    return {key: value for key, value in values.items() if value}
+
+
+def destroy(world, node_id, offset):
+    path, position, size = world.place(node_id, offset)
+    world.put(node_id, path, position, bytes(size))
+    world.act(node_id, lambda _: world.log(node_id).integrity.suspect(offset))
+    assert world.run(100, lambda: world.problems(node_id))
+
+
+def repaired(world, node_id):
+    return world.run(5000, lambda: not world.problems(node_id) and not world.log(node_id).repairing)
+
+
+def test_damaged_tombstone_that_the_other_replica_has_removed():
+    world = DamagedCluster(**COMPACTED)
+    world.write((b"a", b"old"), (b"b", b"stays"))
+    world.roll(world.first)
+    tombstone = world.write((b"a", None))
+    for _ in range(3):
+        clean(world, world.second)
+    assert next(world.log(world.second).records(1 + 1)).offset > tombstone
+    destroy(world, world.first, tombstone)
+    assert repaired(world, world.first)
+    assert table(world, world.first) == {b"b": b"stays"}
+
+
+def test_other_replica_has_a_value_whose_tombstone_is_gone_here():
+    world = DamagedCluster(**COMPACTED)
+    world.write((b"a", b"old"), (b"b", b"stays"))
+    world.write((b"a", None))
+    world.write((b"c", b"later"))
+    world.write((b"d", b"last"))
+    for _ in range(3):
+        clean(world, world.first)
+    world.write((b"a2", b"x"))
+    destroy(world, world.first, 0)
+    assert repaired(world, world.first)
+    assert table(world, world.first) == {b"b": b"stays", b"c": b"later", b"d": b"last", b"a2": b"x"}
+
+
+def test_cleaner_finds_damage_and_continues_after_the_repair():
+    world = DamagedCluster(**COMPACTED | {"log_cleaner_enable": "true", "log_cleaner_backoff_ms": 1000})
+    for value in (b"1", b"2", b"3"):
+        world.write((b"a", value))
+    world.flip(world.first, 0, 5)  # with its higher offset, the first value would replace the others
+    world.roll(world.first)
+    assert world.run(9000, lambda: world.log(world.first).cleaned_to == 3)
+    assert world.said("a log is repaired")
+    assert [record.value for record in world.log(world.first).records(0)] == [b"3"]
+
+
+def transaction(world, producer_id, pairs, end):
+    """Append a transaction without a coordinator."""
+
+    def append(broker):
+        partition = broker.replicas.get("t", 0)
+        partition.append_internal(pairs, broker.now, (producer_id, 0))
+        partition.end_transaction(producer_id, 0, EndMarker(end, 0), broker.now, new_epoch=False, without=frozenset())
+
+    world.act(world.leader("t", 0), append)
+    world.run(20)
+
+
+@pytest.mark.seeds(60)
+def test_random_histories_keep_their_values(seed):
+    rng = random.Random(seed)
+    world, expected = DamagedCluster(seed, **COMPACTED), {}
+    for number in range(25):
+        pairs = [
+            (rng.choice(b"abcde").to_bytes(), rng.choice([None, b"%d" % number])) for _ in range(rng.randint(1, 3))
+        ]
+        end = rng.choice([None, None, None, ControlType.COMMIT, ControlType.ABORT])
+        if end is None:
+            world.write(*pairs)
+        else:
+            transaction(world, rng.randint(1, 2), pairs, end)
+        if end is not ControlType.ABORT:
+            expected |= dict(pairs)
+        if rng.random() < 0.35:
+            clean(world, rng.choice([world.first, world.second]) if seed % 3 else world.first)
+    expected = {key: value for key, value in expected.items() if value}
+    victim = rng.choice([world.first, world.second])
+    process = world.processes[victim]
+    world.restart(victim)  # for a checkpoint: a start cuts the log at damage behind the recovery point
+    world.run(1000)
+    destroy(world, victim, rng.choice([batch.base_offset for batch, _ in world.log(victim).batches(0)]))
+    if seed % 2:
+        world.run(rng.randrange(10, 60))
+        world.restart(victim, cleanly=False)
+        world.run(100)
+    if not repaired(world, victim):
+        assert "has removed the marker" in world.problems(victim)[0]
+        return
+    assert table(world, victim) == expected
+    for _ in range(3):
+        clean(world, victim)
+    assert table(world, victim) == expected
+    # a scan of all segments must find no gap between them
+    end_offset, checkpoint = world.log(victim).end_offset, f"{world.log(victim).folder}/log-checkpoint"
+    world.reports.clear()
+    world.restart(victim, meanwhile=lambda: process.disk.remove(checkpoint))
+    assert not world.said("truncated at position")
+    assert (world.log(victim).end_offset, table(world, victim)) == (end_offset, expected)

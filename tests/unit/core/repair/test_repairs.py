@@ -1,0 +1,254 @@
+"""A broker serves no damaged batch, and gets the original bytes from another replica."""
+
+import pytest
+
+from support.damaged_cluster import DamagedCluster
+from tautolog.core.errors import ErrorCode
+from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.core.ports import StorageError
+from tautolog.core.records.record import build
+
+REFUSED = ErrorCode.KAFKA_STORAGE_ERROR, []
+SCRUB = {"log_scrub_bytes_per_second": 1 << 30, "log_scrub_interval_ms": 500}
+
+
+def filled(**settings):
+    world = DamagedCluster(**settings)
+    world.fill()
+    world.run(600)
+    return world, world.stored(world.first)
+
+
+@pytest.mark.parametrize("offset", [0, 2, 6, 8])
+def test_each_field_of_a_batch_is_repaired_and_never_served(offset):
+    world, intact = filled()
+    for byte, mask in [
+        (7, 1),
+        (7, 2),
+        (0, 128),
+        (3, 4),
+        (11, 1),
+        (9, 1),
+        (8, 128),
+        (15, 1),
+        (16, 2),
+        (17, 1),
+        (26, 1),
+        (-1, 1),
+    ]:
+        world.flip(world.first, offset, byte, mask)
+        assert world.fetch(offset) == REFUSED, byte
+        assert world.run(100, lambda: world.stored(world.first) == intact), byte
+        world.run(30)
+        assert world.fetch(offset)[1][0] == offset
+        assert not world.problems(world.first)
+    assert len(world.said("a log is damaged")) == len(world.said("a log is repaired")) == 12
+
+
+def test_recent_data_is_checked_when_it_has_become_old():
+    world, intact = filled(replica_fetch_wait_max_ms=9000, controller_quorum_fetch_timeout_ms=9000)
+    assert world.log(world.first).unchecked_from == 16
+    world.flip(world.first, 18)
+    world.run(60_000)
+    assert world.fetch(16) == (0, [16, 17])
+    assert world.run(100, lambda: world.stored(world.first) == intact)
+
+
+def test_background_check_repairs_a_follower_and_its_active_segment():
+    world, intact = filled(**SCRUB)
+    world.flip(world.second, 2)
+    world.flip(world.second, 22, 7)
+    assert world.run(1000, lambda: world.stored(world.second) == intact)
+    world.write((b"k", b"more"))
+    assert world.stored(world.second) == world.stored(world.first)
+
+
+def test_without_a_good_copy_it_reports_removes_nothing_and_keeps_trying():
+    world, intact = filled()
+    world.flip(world.first, 2)
+    world.flip(world.second, 2, -2)
+    world.processes[world.third].kill()
+    damaged = world.stored(world.first)
+    assert world.fetch(0) == (0, [0, 1])
+    world.run(2000)
+    assert (world.fetch(2), world.fetch(4)) == (REFUSED, (0, [4, 5, 6, 7]))
+    (problem,) = world.problems(world.first)
+    assert "offsets 2 to 3: wrong checksum; there is no good copy" in problem
+    assert f"broker {world.second} has a damaged log, too, broker {world.third} does not answer" in problem
+    assert len(world.said(f"node {world.first}: a log is damaged")) == 1
+    assert world.stored(world.first) == damaged
+
+    world.processes[world.third].start()
+    assert world.run(12_000, lambda: not world.problems(world.first) and not world.problems(world.second))
+    assert world.stored(world.first) == world.stored(world.second) == intact
+
+
+def test_replicas_with_overlapping_damage_repair_each_other():
+    world, intact = filled(brokers=2)
+    for node_id, offset in ((world.first, 0), (world.second, 4)):
+        path, position, size = world.place(node_id, offset)
+        world.put(node_id, path, position, bytes(2 * size))
+    assert world.fetch(0) == REFUSED
+    world.fetch(4, world.second)
+    assert world.run(2000, lambda: world.stored(world.first) == world.stored(world.second) == intact)
+
+
+def test_follower_that_is_behind_gets_no_damage():
+    world = DamagedCluster()
+    world.processes[world.third].kill()
+    world.run(100)
+    for number in range(4):
+        world.write((b"k", b"%d" % number))
+    world.roll(world.first)  # the others have other borders
+    intact = world.stored(world.first)
+    world.flip(world.first, 3, 15)  # the leader epoch, which a follower cannot check
+    world.processes[world.third].start()
+    assert world.run(9000, lambda: world.processes[world.third].ready and world.log(world.third).end_offset == 4)
+    assert world.stored(world.third) == intact
+
+
+def test_batch_inside_a_value_does_not_end_the_damage():
+    world = DamagedCluster()
+    world.write((b"k", b"a"))
+    world.write((b"k", bytes(build([(b"k", b"inner")], timestamp=1, base_offset=1, leader_epoch=0))))
+    world.write((b"k", b"c"))
+    world.roll(world.first)
+    intact = world.stored(world.first)
+    world.flip(world.first, 1, 11, 8)
+    world.fetch(1)
+    assert world.run(100, lambda: world.stored(world.first) == intact)
+    assert "offsets 1 to 1" in world.said("a log is damaged")[0]
+
+
+@pytest.mark.parametrize("loss", ["a part of a batch", "whole batches", "the file", "more bytes"])
+def test_segment_that_has_lost_its_end_gets_it_back(loss):
+    world, intact = filled(**SCRUB)
+    disk = world.processes[world.second].disk
+    path, position, _ = world.place(world.second, 12)
+    changes = {
+        "a part of a batch": lambda: disk.truncate(path, position + 100),
+        "whole batches": lambda: disk.truncate(path, position),
+        "the file": lambda: disk.remove(path),
+        "more bytes": lambda: disk.append(path, b"not a batch"),
+    }
+    world.restart(world.second, meanwhile=changes[loss])
+    assert world.run(3000, lambda: world.said("a log is repaired"))
+    assert world.stored(world.second) == intact
+    assert world.log(world.second).size_bytes == len(intact)
+
+
+def test_diverging_replica_is_no_copy():
+    world = DamagedCluster(brokers=3, replica_lag_time_max_ms=60_000)
+    world.write((b"k", b"common"))
+    old = world.first
+    world.cut |= {pair for other in (world.second, world.third) for pair in ((old, other), (other, old))}
+    world.produce(old, "t", 0, b"never", acks=1)
+    assert world.run(20_000, lambda: world.leader("t", 0) not in {old, -1})
+    world.run(200)
+    new = world.leader("t", 0)
+    world.write((None, b"truly"))
+    world.roll(new)
+    other = world.second + world.third - new
+    world.flip(new, 1)
+    world.flip(other, 1)
+    damaged = world.stored(new)
+    world.processes[old].broker.replicas.replication.removed(world.processes[old].broker.replicas.get("t", 0))
+    world.cut = set()
+    world.processes[old].broker.replicas.replication.placed = lambda _: None  # it keeps its diverging record
+    world.fetch(1)
+    assert world.run(3000, lambda: "has other records at these offsets" in "".join(world.problems(new)))
+    assert world.stored(new) == damaged
+
+
+def test_earlier_release_gives_no_copy(monkeypatch):
+    world, _ = filled(brokers=2)
+    old = world.processes[world.second].broker
+    monkeypatch.setattr(old.repairs, "answer", lambda body: old.replicas.replication.fetch(body, None))
+    world.flip(world.first, 2)
+    world.fetch(2)
+    world.run(100)
+    assert "runs an earlier release" in world.problems(world.first)[0]
+    monkeypatch.undo()
+    assert world.run(2000, lambda: not world.problems(world.first))
+
+
+def test_known_damage_survives_a_crash_until_its_records_are_deleted():
+    world = DamagedCluster(brokers=1, min_insync_replicas=1)
+    world.fill()
+    world.flip(1, 2)
+    world.fetch(2)
+    world.run(100)
+    world.restart(1, cleanly=False)
+    world.run(100)
+    assert "the partition has no other replica" in world.problems(1)[0]
+    assert world.log(1).end_offset == 24
+
+    world.act(1, lambda broker: broker.replicas.get("t", 0).delete_records(4))
+    assert not world.problems(1)
+    assert world.fetch(4) == (0, [4, 5, 6, 7])
+    assert world.run(2000, lambda: world.said("no longer part of their log"))
+    assert "damaged-offsets" not in world.processes[1].disk.list(world.log(1).folder)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_power_cut_during_a_repair(seed):
+    world, intact = filled(seed=seed, **SCRUB)
+    victim = world.processes[world.second]
+    world.flip(world.second, 10)
+    assert world.run(1000, lambda: world.log(world.second).overwritten)
+    victim.power_off()
+    victim.start()
+    assert world.run(9000, lambda: victim.ready and world.stored(world.second) == intact)
+
+
+def test_sector_that_cannot_be_read_is_written_again():
+    world, intact = filled()
+    disk = world.processes[world.first].disk
+    path, _, _ = world.place(world.first, 2)
+    disk.fail("read", path, times=10**6)
+    assert world.fetch(2) == REFUSED
+    assert world.run(100, lambda: world.log(world.first).overwritten)
+    assert "cannot be read" in world.problems(world.first)[0]
+    disk.heal()
+    assert world.run(1000, lambda: not world.problems(world.first))
+    assert world.stored(world.first) == intact
+
+
+def test_coordinator_loads_after_the_repair_of_its_log():
+    world = DamagedCluster(offsets_topic_replication_factor=3)
+    world.create("orders")
+    world.create_groups()
+    for offset in range(3):
+        world.commit(offset)
+        world.run(50)
+    coordinator = world.leader(OFFSETS_TOPIC, 0)
+    groups = world.processes[coordinator].broker.groups
+    world.flip(coordinator, 1, 5, topic=OFFSETS_TOPIC)  # a higher offset, behind which nothing seems to follow
+    world.act(coordinator, lambda _: groups.reload())
+    assert groups.journal.unread
+    assert world.run(6000, lambda: not groups.journal.unread)
+    assert groups.groups["readers"].offsets["orders"][0].offset == 2
+
+
+def test_search_by_time_does_not_pass_damage():
+    world = DamagedCluster(brokers=1, min_insync_replicas=1)
+    world.fill()
+    world.flip(1, 2)
+    world.fetch(2)
+    world.run(10)
+    assert world.log(1).lookup_timestamp(0).offset == 0
+    with pytest.raises(StorageError, match="damaged"):
+        world.log(1).max_timestamp()
+
+
+def test_start_keeps_synced_damage_although_it_must_scan_the_segment():
+    world = DamagedCluster(log_index_interval_bytes=0)
+    world.fill()
+    world.run(600)
+    intact, disk = world.stored(world.second), world.processes[world.second].disk
+    index = world.log(world.second).segments[-1].path(".index")
+    world.flip(world.second, 18, 11)
+    world.restart(world.second, meanwhile=lambda: disk.remove(index))
+    assert world.run(2000, lambda: world.said("a log is repaired"))
+    assert world.stored(world.second) == intact
+    assert not world.said("truncated")
