@@ -113,6 +113,7 @@ class Workload(Participants):
     def _broker_settings(self) -> dict[str, str]:
         stream = self._stream
         return self._group_settings() | {
+            "disk.reserve.bytes": "0",  # so that coordinators and the controller meet the full disk, too
             "group.initial.rebalance.delay.ms": str(stream.pick([0, 500, 3000])),
             "group.min.session.timeout.ms": "1000",
             "offsets.topic.num.partitions": str(stream.pick([1, 3] if self.profile.small else [1, 3, 50])),

@@ -14,6 +14,7 @@ from typing import Any
 
 from tautolog.core import api, control
 from tautolog.core.api._runs import run_length
+from tautolog.core.disk_state import needs_no_sync
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.api_keys import API_VERSIONS
 from tautolog.core.node import (
@@ -73,6 +74,8 @@ class Broker(Services):
             answer = handle(self, sender, message)
             if answer is not None:
                 after = control.answer_after(message) if sender.listener == CONTROLLERS else Durable.DATA
+                if self.disk.problem is not None and needs_no_sync(message):
+                    after = Durable.NOTHING
                 self.outbox.append(Reply(message.token, answer, after))
         except Exception as error:  # noqa: BLE001  # a failure stays where it happened
             self.end_request(sender, message, error)

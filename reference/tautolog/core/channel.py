@@ -109,7 +109,7 @@ class ControllerChannel:
         if quorum.leader is not None:
             self._local(key, versions[1], body, client, LocalToken(versions[1], outcome))
             return
-        address = None if quorum.leader_id == quorum.node_id else quorum.address(quorum.leader_id)
+        address = None if quorum.controller_id == quorum.node_id else quorum.address(quorum.controller_id)
         if address is None:
             self._later(again)
             return

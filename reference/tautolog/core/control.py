@@ -14,6 +14,7 @@ from tautolog.core.node import Durable, Request
 
 VOTES: Final = "quorum"
 METADATA_FETCHES: Final = "quorum-fetch"
+METADATA_READS: Final = "quorum-read"
 HEARTBEATS: Final = "heartbeat"
 
 METADATA_TOPIC_ID: Final = bytes(15) + b"\x01"

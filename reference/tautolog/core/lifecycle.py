@@ -27,7 +27,7 @@ from tautolog.core.messages.broker_registration import (
     Feature,
     Listener,
 )
-from tautolog.core.metadata import cordons, data_version, displaced
+from tautolog.core.metadata import cordons, data_version, disks, displaced
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import METADATA_FOLDER, Answer, Outcome, Ready
 from tautolog.core.ports import StorageError
@@ -83,6 +83,8 @@ class Lifecycle:
         self._incarnation_id = runtime.chance.uuid()
         self._published = False
         self._ready = False
+        self._disk_offline = False
+        self._beats = 0
         self._refusal = ErrorCode.NONE
         self._heartbeat: Timer | None = None
         self._stopped: Callable[[], None] | None = None
@@ -179,13 +181,19 @@ class Lifecycle:
             self._metadata.end_offset - 1,
             want_fence=not self._ready and self._opening(),
             want_shut_down=stopping,
+            offline_log_dirs=[self._directory_id] * self._disk_offline,
         )
+        self._beats += 1
         interval_ms = self._interval_ms()
         self._channel.send(
-            *HEARTBEAT, body, partial(self._beaten, body), timeout_ms=max(interval_ms, 1000), channel=HEARTBEATS
+            *HEARTBEAT,
+            body,
+            partial(self._beaten, self._beats, body),
+            timeout_ms=max(interval_ms, 1000),
+            channel=HEARTBEATS,
         )
 
-    def _beaten(self, sent: BrokerHeartbeatRequest, outcome: Outcome) -> None:
+    def _beaten(self, number: int, sent: BrokerHeartbeatRequest, outcome: Outcome) -> None:
         if sent.broker_epoch != self.epoch:
             return
         interval_ms = self._interval_ms()
@@ -203,7 +211,19 @@ class Lifecycle:
                 interval_ms = STOPPING_MS
             elif answer.is_fenced:
                 interval_ms = min(interval_ms, OPENING_MS if sent.want_fence else RETRY_MS)
-        self._heartbeat = self._runtime.after(interval_ms, self._beat)
+        own = self._metadata.image.brokers.get(self._node_id)
+        if (
+            own is not None and disks.is_offline(own) != self._disk_offline
+        ):  # the controller may have failed to write it
+            interval_ms = min(interval_ms, RETRY_MS)
+        if number == self._beats:  # else a later heartbeat is on its way, and its answer sets the timer
+            self._heartbeat = self._runtime.after(interval_ms, self._beat)
+
+    def tell_disk(self, *, offline: bool) -> None:
+        """Tell the controller at once whether the disk works."""
+        changed, self._disk_offline = offline != self._disk_offline, offline
+        if changed and self._beats and 0 <= self.epoch < self._metadata.end_offset and self._stopped is None:
+            self._beat()
 
     # leaving
 

@@ -18,6 +18,7 @@ from tautolog.core.controller.brokers import Brokers
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
 from tautolog.core.controller.spreading import Spreading
+from tautolog.core.disk_state import DiskState
 from tautolog.core.errors import ErrorCode, InvariantBroken, NodeRefused, ProtocolError
 from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.lifecycle import Lifecycle
@@ -142,6 +143,7 @@ class Services(Runtime):
         self.replicas = Replicas(self, self.metadata, config, self.channel, node_id=node_id)
         self.repairs = Repairs(self, self.metadata, self.replicas.partitions, self.replicas.watch)
         self.scrubber = Scrubber(self, self.metadata, config, self.replicas, self.quorum)
+        self.disk = DiskState(self, self.quorum, self.lifecycle, self.replicas)
         self.quotas = Quotas(self, self.metadata, config)
         self.fetches = Fetches(self, self.metadata, config, self.replicas, self.quotas)
         self.topic_creation = TopicCreation(self, self.channel, self.metadata, config)

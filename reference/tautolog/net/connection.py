@@ -192,6 +192,11 @@ class Connection(asyncio.BufferedProtocol):
         self._count_unsent(0)
         self._transport.abort()
 
+    @property
+    def waits_for_sync(self) -> bool:
+        """Whether an answer is decided, but not durable yet."""
+        return any(request.decided and request.answer_bytes is None for request in self._answers.open)
+
     def abandon(self) -> None:
         """A bug has interrupted a callback of this connection."""
         self.abort()

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import errno
 import os
 from pathlib import Path
 from typing import NamedTuple
@@ -28,7 +29,11 @@ LAST_RUN = "last-run"
 CLEAN, LOST = "stopped cleanly", "data may be lost"
 """`LAST_RUN` contains one of these texts or the boot id of the machine."""
 REPLACING = ".replacing"
-OWN = frozenset({LOCK, MARKER, REPLACING, CONFIG, PID, LAST_RUN, "lost+found"})
+RESERVE = ".reserve"
+"""See `tautolog.net.reserve`."""
+OVERHEAD_BYTES = 32 << 10
+"""What a write may need beside its bytes: whole blocks, a name, a folder."""
+OWN = frozenset({LOCK, RESERVE, MARKER, REPLACING, CONFIG, PID, LAST_RUN, "lost+found"})
 """Names at the root that are not files of the core. `lost+found` is in every new ext4 file system."""
 
 
@@ -76,7 +81,7 @@ def claim(
             identity = identity._replace(directory_id=system.urandom(16))
         if unnamed or (_marker(root, system) or {}).get(VERSION) != str(data_version.CURRENT):
             _write_marker(root, identity, system)
-        write_file(system, f"{root}/{PID}", b"%d\n" % system.getpid())
+        _write(root, PID, b"%d\n" % system.getpid(), system)
     except BaseException as error:
         system.close(lock)
         if isinstance(error, OSError):
@@ -209,9 +214,37 @@ def _write_marker(root: Path, identity: Identity, system: System) -> None:
 
 def _replace(root: Path, name: str, text: str, system: System) -> None:
     """Replace a small file durably. After a power cut it has its whole old or its whole new content."""
-    write_file(system, f"{root}/{REPLACING}", text.encode(), sync=True)
+    _write(root, REPLACING, text.encode(), system, sync=True)
     system.rename(f"{root}/{REPLACING}", f"{root}/{name}")
     sync_folder(root, system)
+
+
+def _write(root: Path, name: str, data: bytes, system: System, *, sync: bool = False) -> None:
+    """Write a small file, also on a full disk."""
+    try:
+        write_file(system, f"{root}/{name}", data, sync=sync)
+    except OSError as error:
+        if release(root, error, len(data), system) is None:
+            raise
+        write_file(system, f"{root}/{name}", data, sync=sync)
+
+
+def release(root: Path, error: OSError, length: int, system: System, *, floor: int = 0) -> int | None:
+    """Give space of the reserve to a write of `length` bytes that has failed with `error`, but keep `floor` bytes.
+
+    Return the rest of the reserve, or None if it cannot help.
+    """
+    if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+        return None
+    try:
+        present = system.allocated(f"{root}/{RESERVE}")
+        if present - length < floor or present <= floor:
+            return None
+        left = max(present - length - OVERHEAD_BYTES, floor)
+        system.allocate(f"{root}/{RESERVE}", left)
+    except OSError:
+        return None
+    return left
 
 
 def sync_folder(folder: Path, system: System = REAL) -> None:

@@ -27,6 +27,8 @@ def why_not_ready(broker: Broker) -> str | None:
 
     Replicas that are not in sync are no reason: they may take hours, and the broker serves its other partitions meanwhile.
     """
+    if broker.disk.problem is not None:
+        return broker.disk.problem.text
     if not _has_controller(broker):
         return "the broker knows no active controller"
     if "broker" not in broker.config.get_list("process.roles"):

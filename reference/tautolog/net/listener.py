@@ -86,6 +86,10 @@ class Served(Protocol):
     def stop(self) -> None:
         """Serve no more requests."""
 
+    @property
+    def waits_for_sync(self) -> bool:
+        """Whether an answer is decided, but not durable yet."""
+
     def finish(self) -> None:
         """Wait for the peer to close."""
 
@@ -162,6 +166,11 @@ class Listener:
         """Accept no more connections, and end all connections at once."""
         self.stop()
         for connection in list(self._connections.values()):
+            connection.abort()
+
+    def drop_held(self) -> None:
+        """End the connections on which an answer waits for a sync."""
+        for connection in [one for one in self._connections.values() if one.waits_for_sync]:
             connection.abort()
 
     def disconnect(self, peer: Peer, reason: str) -> None:

@@ -15,6 +15,7 @@ from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
 from tautolog.core.broker import Broker
+from tautolog.core.disk_state import DiskProblem
 from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.metadata.publisher import Changes
@@ -22,7 +23,7 @@ from tautolog.core.ports import Instant
 from tautolog.core.topic_partition import TopicIdPartition
 from tautolog.core.traffic import Traffic
 from tautolog.net import health
-from tautolog.net.disk_probe import Disk
+from tautolog.net.disk_probe import Space
 from tautolog.net.meter import Meter
 from tautolog.net.node import Driver
 
@@ -48,9 +49,9 @@ def _single(name: str, text: str, number: float) -> Family:
     return Family(name, text, (), [(number,)])
 
 
-def of_disk(disk: Disk) -> Iterator[Family]:
+def of_disk(disk: Space, problem: DiskProblem | None) -> Iterator[Family]:
     """The metrics of the data directory."""
-    yield _single("tautolog_disk_writable", "1 if the data directory takes writes.", disk.problem is None)
+    yield _single("tautolog_disk_writable", "1 if the data directory takes writes.", problem is None)
     if disk.size_bytes:
         yield _single("tautolog_disk_size_bytes", "The size of the file system with the data.", disk.size_bytes)
         yield _single("tautolog_disk_free_bytes", "The free bytes of the file system with the data.", disk.free_bytes)

@@ -78,13 +78,13 @@ class Monitor:
         try:
             if path in {"/health", "/ready"}:
                 problem = self._on_loop(self._why_not_ready)
-                return health(start_response, (problem or self._disk.look().problem) if path == "/ready" else None)
+                return health(start_response, problem if path == "/ready" else None)
             with self._scraping:  # more threads would take more time from the broker
                 registry = CollectorRegistry()
                 read = self._metrics.everything if path == "/metrics" else self._metrics.clients
                 registry.register(_Copied(self._on_loop(read)))
                 if path == "/metrics":
-                    registry.register(_Copied(list(of_disk(self._disk.look()))))
+                    registry.register(_Copied(list(of_disk(self._disk.space, self._broker.disk.problem))))
                     ProcessCollector(registry=registry)
                 return list(make_wsgi_app(registry)(environ, start_response))
         except (TimeoutError, CancelledError):

@@ -43,6 +43,7 @@ from tautolog.net.disk_probe import DiskProbe
 from tautolog.net.listener import Limits
 from tautolog.net.meter import Meter
 from tautolog.net.node import Fsync
+from tautolog.net.reserve import ReservingStorage
 from tautolog.net.security.login import connections_of
 from tautolog.net.security.policy import Security
 from tautolog.net.security.settings import SettingsError
@@ -202,7 +203,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
         identity, _lock = _claim(options, found)
         shares = divide(descriptors, len(listeners.bound), cluster=options.node_listen is not None)
         try:
-            storage = FileStorage(options.data, descriptors=shares.files)
+            storage = ReservingStorage(options.data, descriptors=shares.files)
         except (StorageError, SyncFailed) as failure:
             _say(*explain(failure))
             return failure
@@ -231,7 +232,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
                 secured=listeners.secured(),
             )
             server.driver.stops_on_bugs = os.environ.get(STOP_ON_BUG) == "1"
-            _observe(options, broker, server, web)
+            _observe(options, broker, server, web, DiskProbe(broker, server, storage, options.data))
             for number in (signal.SIGTERM, signal.SIGINT):
                 loop.add_signal_handler(number, server.stop)
             return await server.run(partial(started, late))
@@ -266,7 +267,7 @@ def _follow_configs(broker: Broker, security: Security) -> None:
     broker.metadata.subscribe(changed)
 
 
-def _observe(options: Options, broker: Broker, server: Server, web: WebServer | None) -> None:
+def _observe(options: Options, broker: Broker, server: Server, web: WebServer | None, disk: DiskProbe) -> None:
     """Measure the requests and serve the metrics, if the options ask for it."""
     if options.metrics is None and options.slow_request_ms is None:
         return
@@ -274,7 +275,7 @@ def _observe(options: Options, broker: Broker, server: Server, web: WebServer | 
     if web is not None:
         from tautolog.net.monitor import Monitor  # noqa: PLC0415  # a broker without metrics starts faster
 
-        web.set_app(Monitor(broker, server, meter, DiskProbe(options.data)))
+        web.set_app(Monitor(broker, server, meter, disk))
 
 
 def _serve_http(options: Options, stack: contextlib.ExitStack) -> WebServer | None:

@@ -129,6 +129,12 @@ class Server:
             self._leave_now()
         self._end(None)
 
+    def release_clients(self) -> None:
+        """The disk is stalled. End the connections of the clients whose answers wait for it, so that they ask other brokers."""
+        for name, (listener, _) in self._listeners.items():
+            if name != CONTROLLERS:
+                listener.drop_held()
+
     def _leave_now(self) -> None:
         if not self._left.done():
             self._left.set_result(None)

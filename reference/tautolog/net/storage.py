@@ -69,12 +69,15 @@ class _Threads:
         self._count = count
         self._pool = system.threads(count)
 
-    def sync(self, targets: Iterable[_File | str]) -> None:
-        """Sync open files, and files and folders by their full paths. Raises `SyncFailed`."""
+    def sync(self, targets: Iterable[_File | str], done: list[int] | None = None) -> None:
+        """Sync open files, and files and folders by their full paths. `done` gets the number of each. Raises `SyncFailed`."""
+        done = [] if done is None else done
         left = deque(enumerate(targets))
-        helpers = [self._pool.submit(_sync_each, self._system, left) for _ in range(min(self._count, len(left) - 1))]
+        helpers = [
+            self._pool.submit(_sync_each, self._system, left, done) for _ in range(min(self._count, len(left) - 1))
+        ]
         try:
-            failures = _sync_each(self._system, left)
+            failures = _sync_each(self._system, left, done)
         finally:
             # A helper that has not begun waits behind another sync. The others still use descriptors that the caller may close.
             helpers = [helper for helper in helpers if not helper.cancel()]
@@ -89,7 +92,7 @@ class _Threads:
 class Sync:
     """Makes all writes before its start durable: in open files, and in other files and folders, which have their full paths."""
 
-    __slots__ = ("_threads", "files", "paths", "replaced", "succeeded")
+    __slots__ = ("_threads", "done", "files", "paths", "replaced", "succeeded")
 
     def __init__(self, threads: _Threads) -> None:
         self._threads = threads
@@ -97,10 +100,12 @@ class Sync:
         self.paths: list[str] = []
         self.replaced: list[tuple[str, str]] = []
         self.succeeded = False
+        self.done: list[int] = []
+        """It grows with each file and folder that is durable."""
 
     def run(self) -> None:
         """Run the sync, in any thread. Raises `SyncFailed`."""
-        self._threads.sync([*self.files, *self.paths])
+        self._threads.sync([*self.files, *self.paths], self.done)
         self.succeeded = True
 
 
@@ -129,6 +134,7 @@ class FileStorage:
         self._replaced = 0
         self._unsynced = Unsynced()
         self._running: list[Sync] = []
+        self.ended_syncs = 0
         try:
             _finish_replacements(system, self._root, self._threads)
         except OSError as error:
@@ -146,6 +152,11 @@ class FileStorage:
     def dirty_outside(self, folder: str) -> bool:
         """The same for everything except one top-level folder."""
         return self._unsynced.outside(folder)
+
+    @property
+    def running_syncs(self) -> tuple[Sync, ...]:
+        """The syncs that have begun and not ended."""
+        return tuple(self._running)
 
     @property
     def open_files(self) -> int:
@@ -362,6 +373,7 @@ class FileStorage:
                     self._drop(path, suffix)
         if not sync.replaced:
             self._running.remove(sync)
+            self.ended_syncs += 1
         return not sync.replaced
 
     def close(self) -> None:
@@ -546,7 +558,7 @@ def _files_below(system: System, folder: str) -> Iterator[str]:
             yield f"{folder}/{name}"
 
 
-def _sync_each(system: System, left: deque[tuple[int, _File | str]]) -> dict[int, SyncFailed]:
+def _sync_each(system: System, left: deque[tuple[int, _File | str]], done: list[int]) -> dict[int, SyncFailed]:
     """Sync numbered files until none is left, or return the first failure. Several threads may do this with the same queue."""
     while True:
         try:
@@ -560,6 +572,7 @@ def _sync_each(system: System, left: deque[tuple[int, _File | str]]) -> dict[int
                 _sync_descriptor(system, target.descriptor, target.path)
         except SyncFailed as failure:
             return {number: failure}
+        done.append(number)
 
 
 def _sync_path(system: System, path: str) -> None:

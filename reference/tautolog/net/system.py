@@ -7,8 +7,11 @@ A call that fails raises `OSError`, as the function of `os` does.
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
+import shutil
+import tempfile
 from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import Final, Protocol
 
@@ -59,6 +62,18 @@ class System(Protocol):
 
     def rmdir(self, path: str, /) -> None:
         """Remove an empty folder."""
+
+    def space(self, folder: str, /) -> tuple[int, int]:
+        """The size and the free bytes of the file system. Both are 0 if it does not tell them."""
+
+    def try_write(self, folder: str, /) -> None:
+        """Write and sync a small file that gets no name."""
+
+    def allocated(self, path: str, /) -> int:
+        """The bytes that `allocate` has taken for this file."""
+
+    def allocate(self, path: str, length: int, /) -> None:
+        """Let a file without a meaningful content take exactly this much space. It is created if necessary."""
 
     def threads(self, count: int, /) -> Executor:
         """Return `count` threads for syncs."""
@@ -116,6 +131,33 @@ class _Real:
     def rmdir(self, path: str) -> None:
         os.rmdir(path)
 
+    def space(self, folder: str) -> tuple[int, int]:
+        size, _, free = shutil.disk_usage(folder)
+        return size, free
+
+    def try_write(self, folder: str) -> None:
+        with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
+            write_all(self, file.fileno(), memoryview(bytes(4096)), 0)
+            os.fsync(file.fileno())
+
+    def allocated(self, path: str) -> int:
+        try:
+            found = os.stat(path)
+        except FileNotFoundError:
+            return 0
+        return min(found.st_size, found.st_blocks * 512)  # a copy of the directory may have made a hole of it
+
+    def allocate(self, path: str, length: int) -> None:
+        present = self.allocated(path)
+        descriptor = self.open(path, os.O_WRONLY | os.O_CREAT, 0o644)
+        try:
+            os.ftruncate(descriptor, min(present, length))
+            if length > present and not _fallocate(descriptor, length):
+                for position in range(present, length, 1 << 20):
+                    write_all(self, descriptor, memoryview(bytes(min(1 << 20, length - position))), position)
+        finally:
+            os.close(descriptor)
+
     def threads(self, count: int) -> Executor:
         return ThreadPoolExecutor(count, "sync")
 
@@ -130,6 +172,19 @@ class _Real:
 
     def urandom(self, length: int) -> bytes:
         return os.urandom(length)
+
+
+def _fallocate(descriptor: int, length: int) -> bool:
+    """Take space without a write. Return False if the system cannot do that."""
+    if not hasattr(os, "posix_fallocate"):
+        return False
+    try:
+        os.posix_fallocate(descriptor, 0, length)
+    except OSError as error:
+        if error.errno not in {errno.EOPNOTSUPP, errno.EINVAL}:
+            raise
+        return False
+    return True
 
 
 REAL: Final[System] = _Real()

@@ -30,6 +30,7 @@ from tautolog.core.messages._base import Buffer
 from tautolog.core.ports import StorageError
 from tautolog.net import storage as shipped
 from tautolog.net.directory import OWN
+from tautolog.net.reserve import ReservingStorage
 from tautolog.net.unsynced import SYNC_THREADS
 from tautolog.sim.disk_faults import ROOT, DiskFault, DiskFaults, path_of
 from tautolog.sim.file_system import FileSystem, Fsync
@@ -118,7 +119,7 @@ class SimDisk:
         self.system = FileSystem(self._chance, DiskFaults())
         self.system.capacity = capacity
         self.system.on_fsync = self._fsynced
-        self.storage: shipped.FileStorage | None = None
+        self.storage: ReservingStorage | None = None
         """The storage of the current process."""
         self.checks: StorageChecks | None = None
         """See `check_storage`."""
@@ -233,12 +234,12 @@ class SimDisk:
 
     # the server's calls
 
-    def open(self, descriptors: int = 256) -> shipped.FileStorage:
+    def open(self, descriptors: int = 256) -> ReservingStorage:
         """Start the storage of a new process, which finishes the replacements of the last one. Raises `SyncFailed`."""
         if not self.system.is_folder(_ROOT):
             self.system.root = _with_root(Folder())
         self.system.most_descriptors = descriptors + 1  # and the lock
-        self.storage = shipped.FileStorage(ROOT, descriptors=descriptors, system=self.system)
+        self.storage = ReservingStorage(ROOT, descriptors=descriptors, system=self.system)
         return self.storage
 
     @property
@@ -335,6 +336,7 @@ class SimDisk:
         self.close()
         self.number += 1
         self.damaged = False
+        self.system.reserved = 0
         self.system.mount(Folder())
 
     # for checks: they look at the files themselves, so they do not depend on the storage's memory, and do not change it

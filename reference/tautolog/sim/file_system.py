@@ -15,7 +15,7 @@ import os
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from functools import lru_cache
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.messages._base import Buffer
@@ -23,6 +23,7 @@ from tautolog.sim.disk_faults import DiskFault, DiskFaults
 from tautolog.sim.inodes import File, Folder, Move, RandomNumbers, power_cut
 
 T = TypeVar("T")
+_SIZE: Final = 1 << 30
 
 
 class Fsync(NamedTuple):
@@ -56,6 +57,8 @@ class FileSystem:
         self.capacity: int | None = None
         self.used = 0
         """The sum of the lengths of all files."""
+        self.reserved = 0
+        """The space of the reserve. It is no file, and what it gives up adds to `capacity`."""
         self.most_descriptors = 1024
         self.short_every = 0
         """One of this many reads and writes moves only half of its bytes. 0 means none."""
@@ -235,6 +238,29 @@ class FileSystem:
                 return None
             node = (node.durable if durable else node.entries).get(name)
         return node
+
+    # space
+
+    def space(self, _folder: str, /) -> tuple[int, int]:
+        """The size and the free bytes. A disk with a `capacity` is a large one on which other files take the rest."""
+        return _SIZE, _SIZE if self.capacity is None else max(self.capacity - self.used, 0)
+
+    def try_write(self, _folder: str, /) -> None:
+        """A write that changes nothing. The faults that wait for a call are left to the files of the broker."""
+        if self.capacity is not None and self.capacity <= self.used:
+            raise _error(errno.ENOSPC)
+
+    def allocated(self, _path: str, /) -> int:
+        """The space of the reserve."""
+        return self.reserved
+
+    def allocate(self, _path: str, length: int, /) -> None:
+        """Change the space of the reserve."""
+        if self.capacity is not None:
+            if length - self.reserved > max(self.capacity - self.used, 0):
+                raise _error(errno.ENOSPC)
+            self.capacity -= length - self.reserved
+        self.reserved = length
 
     # the process and the machine
 

@@ -12,12 +12,14 @@ import signal
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from tautolog.core.broker import Broker
 from tautolog.core.node import CONTROLLERS, Address
 from tautolog.core.ports import Storage, StorageError, SyncFailed
 from tautolog.core.quorum.discovery import Discovery, Found
 from tautolog.net.addresses import read_voters, write_voters
 from tautolog.net.directory import LAST_RUN, MARKER, Refused, claim, joined, kept_data, stopped_cleanly
 from tautolog.net.discovery import search
+from tautolog.net.disk_probe import DiskProbe
 from tautolog.net.node import Fsync, Say
 from tautolog.net.server import DiskTooSlow, Endpoint, Server
 from tautolog.sim.disk import ROOT, SimDisk
@@ -128,6 +130,8 @@ class ServerProcess(Process):
         server = Server(self.node, self.disk, endpoints, fsync=self.fsync, now=self.instant, say=self.report)
         self.server = server
         server.driver.stops_on_bugs = True
+        if isinstance(self.node, Broker) and self.disk.storage is not None:
+            DiskProbe(self.node, server, self.disk.storage, ROOT, self.disk.system)
         loop.add_signal_handler(signal.SIGTERM, server.stop)
         error = await server.run(self._joined)
         if error is None:

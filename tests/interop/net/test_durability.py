@@ -1,21 +1,25 @@
 """Acknowledged records survive kill -9, damaged log ends, a full disk and a power cut. The tests use real processes and files."""
 
-import contextlib
 import re
 import resource
 import shutil
-import subprocess
 import sys
 import threading
 from pathlib import Path
 
 import pytest
 
+from support import disks
 from support.power import survivors
 from support.raw_client import PRODUCE, RawClient, batch, produce_request
 from support.served import wait_for
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.core.messages.incremental_alter_configs import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
 from tautolog.core.messages.init_producer_id import InitProducerIdRequest
 from tautolog.core.messages.offset_commit import (
     OffsetCommitRequest,
@@ -24,7 +28,7 @@ from tautolog.core.messages.offset_commit import (
 )
 from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from tautolog.core.records.record import build, records
-from tautolog.local.process import StartError
+from tautolog.local.python import TAUTOLOG
 from tautolog.local.served import Served
 
 OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, INIT_PRODUCER_ID = 8, 9, 10, 22
@@ -312,56 +316,37 @@ def test_exception_stops_the_broker_with_an_error(tmp_path):
         assert "Traceback" in broker.log_text()
 
 
-def fill(path):
-    with contextlib.suppress(OSError), path.open("wb", buffering=0) as ballast:
-        while True:
-            ballast.write(bytes(4096))
-
-
 @pytest.mark.slow
-@pytest.mark.skipif(sys.platform != "linux" or shutil.which("mount") is None, reason="needs a tmpfs of its own")
+@pytest.mark.skipif(disks.missing() is not None, reason=str(disks.missing()))
 def test_full_file_system(tmp_path):
-    """Fills a small tmpfs, frees space and continues. The test needs the permission to mount."""
-    disk = tmp_path / "disk"
-    disk.mkdir()
-    mounted = subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", "size=3m", "tautolog", str(disk)], capture_output=True, text=True, check=False
-    )
-    if mounted.returncode:
-        pytest.skip(f"mounting is not allowed: {mounted.stderr.strip()}")
-    try:
-        served = Served(disk)
-        served.log = tmp_path / "broker.log"
-        with served as broker, RawClient(broker.address) as client:
-            assert client.create("t") == 0
+    """Records fill a small tmpfs, and another program takes each byte that becomes free."""
+    with (
+        disks.Disk(tmp_path / "data", 16) as disk,
+        Served(tmp_path, {"disk.stall.timeout.ms": 500}, program=(*disk.prefix, *TAUTOLOG)) as broker,
+    ):
+        with RawClient(broker.address) as client:
+            assert client.create("t", configs={"segment.bytes": str(1 << 20)}) == 0
             assert commit(client, "g", "t", 0) == 0
-            (disk / "reserve").write_bytes(bytes(1 << 20))
             written = 0
-            while (code := client.produce("t", [bytes(50_000)])[0]) == 0:
+            while (code := client.produce("t", [bytes(200_000)])[0]) == 0:
                 written += 1
             assert code == ErrorCode.KAFKA_STORAGE_ERROR
-            fill(disk / "ballast")
-            wait_for(lambda: commit(client, "g", "t", 1) != 0)  # once its page is full
-            assert len(values(client, "t")) == written
-            assert client.produce("t", [bytes(50_000)])[0] == ErrorCode.KAFKA_STORAGE_ERROR
-            assert client.create("more") != 0 or client.produce("more", [b"x"])[0] != 0
-            (disk / "reserve").unlink()
-            assert client.produce("t", [b"room"]) == (0, written)
-            assert commit(client, "g", "t", 2) == 0
-            fill(disk / "more ballast")
-            assert broker.stop() == 0
-            assert "Traceback" not in broker.log_text()
-            with pytest.raises(StartError, match="did not start"):
-                broker.start()
-            assert "cannot be written: No space left on device" in broker.log_text()
-            assert "Traceback" not in broker.log_text()
-            (disk / "more ballast").unlink()
-            broker.start()
-            with RawClient(broker.address) as again:
-                assert len(values(again, "t")) == written + 1
-                assert committed(again, "g", "t") == 2
-    finally:
-        subprocess.run(["umount", str(disk)], check=False)
+            disk.fill()
+            assert [commit(client, "g", "t", offset) for offset in range(100)] == [0] * 100
+        for end in (broker.kill, broker.stop):
+            end()
+            disk.fill()
+            broker.restart()
+        with RawClient(broker.address) as client:
+            assert (client.end_offset("t"), committed(client, "g", "t")) == (written, 99)
+            assert client.fetch("t", 0).records
+            assert client.produce("t", [bytes(200_000)])[0] == ErrorCode.KAFKA_STORAGE_ERROR
+            disk.fill()
+            change = AlterConfigsResource(2, "t", [AlterableConfig("retention.bytes", 0, "1")])
+            assert client.ask(44, 1, IncrementalAlterConfigsRequest([change])).responses[0].error_code == 0
+            wait_for(lambda: client.produce("t", [bytes(200_000)]) == (0, written))
+        wait_for(lambda: "the disk works again" in broker.log_text())
+        assert "Traceback" not in broker.log_text()
 
 
 @pytest.mark.slow

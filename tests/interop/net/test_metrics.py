@@ -154,14 +154,14 @@ def test_docs_and_dashboard_name_the_served_metrics(served, url):
 @pytest.mark.slow
 @pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="only Linux limits another process")
 def test_broker_that_cannot_write_is_alive_but_not_ready(serve):
-    broker = serve(arguments=("--metrics=127.0.0.1:0",))
+    broker = serve(arguments=("--metrics=127.0.0.1:0", "--set=disk.stall.timeout.ms=1000"))
     (url,) = metrics_urls(broker)
     found = scrape(url)
     assert 0 < found["tautolog_disk_free_bytes",] < found["tautolog_disk_size_bytes",]
     assert found["tautolog_disk_writable",] == 1
     limit = resource.prlimit(broker.pid, resource.RLIMIT_FSIZE)
     resource.prlimit(broker.pid, resource.RLIMIT_FSIZE, (100, limit[1]))
-    wait_for(lambda: get(f"{url}/ready")[:2] == (503, "the data directory cannot be written: File too large\n"))
+    wait_for(lambda: get(f"{url}/ready")[:2] == (503, "the disk is full: File too large\n"))
     assert (get(f"{url}/health")[0], scrape(url)["tautolog_disk_writable",]) == (200, 0)
     resource.prlimit(broker.pid, resource.RLIMIT_FSIZE, limit)
     wait_for(lambda: get(f"{url}/ready")[0] == 200)

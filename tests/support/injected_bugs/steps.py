@@ -48,6 +48,7 @@ from tautolog.core.transactions.coordinator import TransactionCoordinator
 from tautolog.core.transactions.markers import Markers
 from tautolog.net import calls
 from tautolog.net.connection import Connection
+from tautolog.net.disk_probe import DiskProbe
 from tautolog.net.durability import Durability
 
 from .loading import Edit
@@ -166,6 +167,12 @@ MORE = {
         "3 new-disks",
         "more than one disk",
     ),
+    "bad_disk_keeps_its_partitions": Edit(Brokers._note_disk, "if offline:", "if False:", "3", "it stays in sync"),
+    "bad_disk_is_proposed": Edit(IsrChanges.caught_up, "not disks.stays_out(", "1 or (", "3", "although its disk"),
+    "bad_disk_is_not_noticed": Edit(DiskProbe._round, "stall or self._refusal()", "stall", "1", "does not notice"),
+    "good_disk_does_not_return": Edit(
+        DiskProbe._decide, "self._good < self._needed", "True", "1", "still says|has not returned"
+    ),
     "follower_ignores_flush_messages": Edit(
         Partition.append_fetched, "self.flushes is not None", "False", "3 late-syncs", "unsynced records"
     ),
@@ -210,7 +217,7 @@ MORE = {
     "idle_follower_lags": Edit(InSync.lagging, "known.end_offset >= log_end", "False", "3", "wants to remove it"),
     "lag_is_checked_once": Edit(IsrChanges.start, "max(lag_ms // 2, 1)", "10**9", "3", "stays at offset"),
     "follower_never_joins": Edit(
-        IsrChanges.caught_up, "broker.active and", "broker.fenced and", "3", "is not proposed"
+        IsrChanges.caught_up, "not broker.active or", "not broker.fenced or", "3", "is not proposed"
     ),
     "retention_passes_the_high_watermark": Edit(
         retention.count_expired, "ends[index] <= high_watermark", "True", "3 retention", "is committed|high watermark"

@@ -30,6 +30,7 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.alter_partition import AlterPartitionRequest
 from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest
 from tautolog.core.messages.broker_registration import BrokerRegistrationRequest
+from tautolog.core.metadata import disks
 from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.image import Image, Partition, Topic
 from tautolog.core.metadata.records import (
@@ -221,7 +222,8 @@ class Decisions(Rule):
             if isinstance(record, PartitionChangeRecord)
         }
         before = [(topic, index, copy(topic.partitions[index])) for topic, index in changed]
-        for record in records:
+        others = [record for record in records if not _only_marks(image, record)]
+        for record in others:
             self._is_new(node, image, record)
         refusal = write(records, *values)
         if refusal is not None:
@@ -231,7 +233,7 @@ class Decisions(Rule):
         configures = any(isinstance(record, ConfigRecord) for record in records)
         for topic, index, old in before:
             self._check_change(node, topic, index, old, configures=configures)
-        for record in records:
+        for record in others:
             if isinstance(record, TopicRecord):
                 self._topic_ids.add(record.topic_id)
             elif isinstance(record, PartitionRecord):
@@ -323,6 +325,12 @@ class Decisions(Rule):
                 fail(f"the eligible replicas should be {sorted(eligible)}")
 
 
+def _only_marks(image: Image, record: MetadataRecord) -> bool:
+    """Whether a registration is written again, and says nothing new except whether the disk works."""
+    known = image.brokers.get(record.broker_id) if isinstance(record, RegisterBrokerRecord) else None
+    return known is not None and record == disks.marked(known, offline=not disks.is_offline(known))
+
+
 def _is_active(image: Image, node_id: int) -> bool:
     known = image.brokers.get(node_id)
     return known is not None and not known.fenced and not known.in_controlled_shutdown
@@ -387,6 +395,7 @@ def _place(node: Node, place: Callable[[Any], Any], topic: Any) -> Any:
     image, records = node.broker.controller.image, place(topic)
     free = [one for one in image.brokers.values() if not is_cordoned(image, one.node_id)]
     live = {one.node_id: one.rack for one in free if _is_active(image, one.node_id)}
+    live = {one: live[one] for one in disks.working(image, live)} or live
     for record in records:
         if isinstance(record, PartitionRecord) and any(is_cordoned(image, one) for one in record.replicas):
             text = f"{topic.name}-{record.partition_id} is placed on {record.replicas}, with a cordoned broker"
@@ -400,7 +409,7 @@ def _place(node: Node, place: Callable[[Any], Any], topic: Any) -> Any:
 
 
 def _check_new_partition(node: Node, image: Image, record: PartitionRecord) -> None:
-    live = [one for one in record.replicas if _is_active(image, one)]
+    live = disks.working(image, record.replicas) or [one for one in record.replicas if _is_active(image, one)]
     if len(set(record.replicas)) < len(record.replicas) or record.isr != live or [record.leader] != live[:1]:
         name = f"{image.by_id[record.topic_id].name}-{record.partition_id}"
         text = f"{name} begins with the replicas {record.replicas}, the ISR {record.isr} and leader {record.leader}"

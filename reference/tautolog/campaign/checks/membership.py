@@ -279,7 +279,7 @@ def _check_applied(node: Node) -> None:
     if applied < quorum.high_watermark:
         if not _has_timer(node, quorum, "_apply"):
             node.fail(f"{what} does not apply the committed metadata from offset {applied} on", Guarantee.PROGRESS)
-    elif applied > quorum.high_watermark:
+    elif applied > quorum.high_watermark and not quorum.reader.epoch:  # `MetadataLog` checks what a reader applies
         node.fail(f"{what} has applied metadata that is not committed", Guarantee.METADATA_SURVIVES)
     elif quorum.leader is not None and not quorum.is_voter and quorum.log.voters.latest_offset < applied:
         node.fail(f"{what} still leads, although its removal from the voters is committed", Guarantee.ONE_CONTROLLER)

@@ -23,6 +23,7 @@ from tautolog.core.messages.fetch import FetchRequest
 from tautolog.core.messages.join_group import JoinGroupRequest
 from tautolog.core.messages.produce import ProduceRequest
 from tautolog.core.messages.sync_group import SyncGroupRequest
+from tautolog.core.metadata import disks
 from tautolog.core.node import Effect, Report, Synced
 from tautolog.core.partition.flushes import NEVER
 from tautolog.core.ports import Instant
@@ -268,7 +269,8 @@ def _of_leader(replica: Replica, config: Callable[[str], int]) -> Iterator[Due]:
     if state is None or state.proposal is not None:
         return
     ends = {node_id: known.end_offset for node_id, known in state.progress.items()}
-    active = [(known.node_id, known.epoch) for known in brokers.values() if known.active]
+    welcome = (one for one in brokers.values() if not disks.stays_out(replica.node.broker.image, one, partition.isr))
+    active = [(known.node_id, known.epoch) for known in welcome if known.active]
     epochs = f"in the partition epoch {partition.partition_epoch}"
     for node_id in partition.replicas:
         end = replica.end if node_id == partition.node_id else ends.get(node_id, -1)

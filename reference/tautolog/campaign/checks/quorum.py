@@ -218,6 +218,15 @@ class MetadataLog(Rule):
         around(quorum.log, "truncate", partial(self._truncate, node))
         around(quorum, "advance_high_watermark", partial(self._advance, node))
         around(quorum, "become_leader", partial(self._become_leader, node))
+        around(quorum.reader, "_reached", partial(self._read, node))
+
+    def _read(self, node: Node, reached: Callable[[int], None], offset: int) -> None:
+        """A node without a working disk applies only committed batches, too."""
+        epoch = node.broker.quorum.reader._last_epoch  # noqa: SLF001  # it is in no log of this node
+        if (offset > self._end or self._epochs.get(offset, epoch) != epoch) and not self.observer.damaged:
+            text = f"controller {node.node_id} reads the metadata below offset {offset}, which is not committed"
+            node.fail(text, Guarantee.METADATA_SURVIVES)
+        reached(offset)
 
     def _log(self, node: Node) -> LogCopy:
         copy = self._logs[node]

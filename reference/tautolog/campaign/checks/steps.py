@@ -11,6 +11,7 @@ from tautolog.campaign.checks.confirmations import CoordinatorAnswers, ProducedR
 from tautolog.campaign.checks.controller import Decisions
 from tautolog.campaign.checks.copying import FollowerFetches, LeaderNews
 from tautolog.campaign.checks.deliveries import Deliveries
+from tautolog.campaign.checks.disks import Disks
 from tautolog.campaign.checks.fences import MemberFences, ProducerFences
 from tautolog.campaign.checks.groups import GroupRecords, Members
 from tautolog.campaign.checks.journals import GroupChanges, Journals
@@ -75,6 +76,7 @@ RULES: Final = (
     Lifecycles,
     Publishing,
     Permissions,
+    Disks,
     Progress,
 )
 

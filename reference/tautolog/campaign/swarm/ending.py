@@ -41,6 +41,7 @@ from tautolog.core.messages.alter_partition_reassignments import (
 )
 from tautolog.core.messages.elect_leaders import ElectLeadersRequest
 from tautolog.core.metadata import cordons, displaced
+from tautolog.core.metadata.disks import is_offline
 from tautolog.core.metadata.image import Partition
 from tautolog.core.partition.throttles import RATES
 from tautolog.core.topic_partition import TopicPartition
@@ -287,6 +288,11 @@ class SwarmEnding(Ending):
             f"broker {one}: metadata up to {end} of {end_offset}" for one, end in ends.items() if end < end_offset
         ]
         known = brokers[0].image.brokers
+        waiting += [
+            f"broker {one.node_id} has not returned after the problem of its disk"
+            for one in brokers
+            if one.disk.problem is not None or (one.node_id in known and is_offline(known[one.node_id]))
+        ]
         return waiting + [
             f"broker {node_id} is {'not active' if node_id in ids else 'still active'}"
             for node_id, registered in known.items()

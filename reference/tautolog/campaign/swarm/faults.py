@@ -134,6 +134,20 @@ def draw_new_disks(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms
         at_ms += stream.between(timeout, 4 * timeout)
 
 
+def draw_bad_disks(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms: int) -> Iterator[Fault]:
+    """In some seeds, a disk is full or stalled for so long that its broker hands its partitions over. It may also start on it."""
+    timeout = mix.timeout_ms
+    if mix.focus is Focus.MOVES or not stream.happens(250_000):
+        return
+    at_ms, for_ms = after_ms + stream.between(100, mix.seconds * 500), stream.between(2 * timeout, 4 * timeout)
+    target = stream.pick([stream.pick(brokers), "@controller", "@leader", "@coordinator", "@brokers"])
+    kind = stream.pick(["disk-full", "disk-full", "disk-stall"])
+    yield Fault(at_ms, kind, (target,), for_ms)
+    if not stream.below(3):
+        ended, delay_ms = stream.pick([target, "@controller"]), stream.below(for_ms)
+        yield Fault(at_ms + delay_ms, stream.pick(["kill", "stop"]), (ended,), stream.between(1, timeout // 2))
+
+
 Scene = Callable[[int], Iterator[Fault]]
 """Draws the faults of a scene that begins at this time."""
 

@@ -103,6 +103,8 @@ def _cluster(mix: Mix) -> Values:
         "replica.socket.timeout.ms": [3 * timeout, 2 * timeout],
         "max.incremental.fetch.session.cache.slots": [1000, 1000, 2, 0],
         "connections.max.idle.ms": [600_000, 600_000, 3 * timeout],
+        "disk.reserve.bytes": [0, 0, 3000, 16 << 20],
+        "disk.stall.timeout.ms": [20 * timeout, 2 * timeout, timeout, timeout],
     }
 
 

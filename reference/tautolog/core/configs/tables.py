@@ -256,6 +256,8 @@ log.message.timestamp.after.max.ms|works|long|3600000|0..|medium|cluster
 create.topic.policy.class.name|refused java|class|~||low
 alter.config.policy.class.name|refused java|class|~||low
 log.dir.failure.timeout.ms|unused|long|30000|1..|low
+disk.reserve.bytes|works|long|16777216|0..|low|static|internal
+disk.stall.timeout.ms|works|int|5000|50..|low|static|internal
 log.initial.task.delay.ms|works|long|30000|0..|low|static|internal
 group.share.delivery.count.limit|works|int|5|2..10|medium
 group.share.max.delivery.count.limit|works|int|10|5..25|medium

@@ -20,12 +20,14 @@ import attrs
 
 from tautolog.core.controller import elections
 from tautolog.core.controller.controller import Controller
+from tautolog.core.controller.disks import handed_over
 from tautolog.core.controller.elections import Rules
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import api_keys
 from tautolog.core.messages.api_versions import ApiVersionsRequest
 from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
 from tautolog.core.messages.broker_registration import BrokerRegistrationRequest
+from tautolog.core.metadata import disks
 from tautolog.core.metadata.image import Broker, Partition, Topic
 from tautolog.core.metadata.records import (
     BrokerRegistrationChangeRecord,
@@ -172,12 +174,23 @@ class Brokers:
         caught_up = body.current_metadata_offset >= epoch
         if body.want_shut_down:
             return self._stop(broker, caught_up=caught_up)
+        broker = self._note_disk(broker, offline=bool(body.offline_log_dirs))
         if body.want_fence and not broker.fenced:
             self.fence(node_id, epoch, "asks to be fenced")
         elif not body.want_fence and broker.fenced and caught_up and not broker.in_controlled_shutdown:
             # A late heartbeat from before a shutdown must not make a leader of a broker that has stopped.
             self._unfence_broker(broker)
         return BrokerHeartbeatResponse(0, 0, caught_up, broker.fenced, should_shut_down=False)
+
+    def _note_disk(self, broker: Broker, *, offline: bool) -> Broker:
+        """Mark a broker whose disk does not work, and move its partitions. Return its new state. The next heartbeat repeats a failure."""
+        image = self._controller.image
+        if offline != disks.is_offline(broker) and not self._write([disks.marked(broker, offline=offline)], []):
+            level, text = ("warning", "does not work") if offline else ("info", "works again")
+            self._runtime.report(level, f"the disk of broker {broker.node_id} {text}")
+        if offline:
+            self._write([], list(handed_over(image, cache(self.rules))))
+        return image.brokers[broker.node_id]
 
     def _stop(self, broker: Broker, *, caught_up: bool) -> BrokerHeartbeatResponse:
         """Continue a controlled shutdown.

@@ -27,6 +27,7 @@ from tautolog.core.messages.create_topics import CreatableTopic
 from tautolog.core.metadata import displaced, features
 from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.data_version import too_old
+from tautolog.core.metadata.disks import is_offline
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.names import collision_key
 from tautolog.core.metadata.publisher import Metadata
@@ -59,7 +60,7 @@ class Draft(NamedTuple):
 
     records: list[MetadataRecord]
     values: list[bytes]
-    brokers: list[tuple[int, bool, bool, bool]]
+    brokers: list[tuple[int | bool, ...]]
 
 
 def not_controller(answer: type[Message]) -> Message | ErrorCode:
@@ -197,9 +198,9 @@ class Controller:
         yield RECORD * count  # for the write, so that it begins a slice
         return drafts
 
-    def _broker_states(self) -> list[tuple[int, bool, bool, bool]]:
+    def _broker_states(self) -> list[tuple[int | bool, ...]]:
         return [
-            (one.epoch, one.fenced, one.in_controlled_shutdown, is_cordoned(self.image, one.node_id))
+            (one.epoch, one.fenced, one.in_controlled_shutdown, is_cordoned(self.image, one.node_id), is_offline(one))
             for one in self.image.brokers.values()
         ]
 

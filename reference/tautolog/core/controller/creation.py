@@ -16,7 +16,7 @@ from tautolog.core.controller.placement import Candidate, place
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.create_partitions import CreatePartitionsTopic
 from tautolog.core.messages.create_topics import CreatableReplicaAssignment, CreatableTopic
-from tautolog.core.metadata import names
+from tautolog.core.metadata import disks, names
 from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.image import Image, Partition, partition_record
 from tautolog.core.metadata.records import ConfigRecord, MetadataRecord, TopicRecord
@@ -100,7 +100,7 @@ def _partition_records(image: Image, topic_id: bytes, first: int, placed: list[l
     """Return the records of new partitions, numbered from `first`. Replicas on live brokers are in sync."""
     records: list[MetadataRecord] = []
     for index, replicas in enumerate(placed, first):
-        isr = [node for node in replicas if image.brokers[node].active]
+        isr = disks.working(image, replicas) or [node for node in replicas if image.brokers[node].active]
         records.append(partition_record(index, topic_id, Partition(replicas, isr, isr[0], 0, 0)))
     return records
 
@@ -170,6 +170,8 @@ def _place(image: Image, count: int, factor: int, chance: Chance) -> list[list[i
             "or some brokers have all their log directories cordoned."
         )
         return Refusal(ErrorCode.INVALID_REPLICATION_FACTOR, text)
+    if working := disks.working(image, (one.node_id for one in candidates)):  # a broker without a disk comes last
+        candidates = [one._replace(fenced=one.node_id not in working) for one in candidates]
     return place(candidates, count, factor, chance)
 
 

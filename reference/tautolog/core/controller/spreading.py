@@ -16,7 +16,7 @@ from typing import Final
 
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions, TopicAndIndex
-from tautolog.core.metadata import displaced
+from tautolog.core.metadata import disks, displaced
 from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.image import Image, Partition
 from tautolog.core.timers import Timer
@@ -122,7 +122,7 @@ class Spreading:
 
 
 def _can_take(image: Image, node_id: int) -> bool:
-    return node_id in image.brokers and image.brokers[node_id].active and not is_cordoned(image, node_id)
+    return bool(disks.working(image, [node_id])) and not is_cordoned(image, node_id)
 
 
 def _is_whole(state: Partition) -> bool:
@@ -142,7 +142,7 @@ class _Plan:
 
     def count(self) -> bool:
         """Count the partitions. Return False if the cluster is busy: a partition moves, or a running broker catches up."""
-        active = {broker.node_id for broker in self._image.brokers.values() if broker.active}
+        active = set(disks.working(self._image, self._image.brokers))
         states = [state for topic in self._image.topics.values() for state in topic.partitions]
         for state in states:
             if state.adding or state.removing:

@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.metadata import disks
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.records import ConfigRecord, MetadataRecord, PartitionRecord
 from tautolog.core.topic_partition import TopicIdPartition
@@ -60,7 +61,7 @@ def notes(image: Image) -> list[Displaced]:
 
 def noted(image: Image, config: BrokerConfig, placed: Iterable[MetadataRecord]) -> list[MetadataRecord]:
     """Return the notes for new partitions whose replicas the controller has chosen."""
-    away = tuple(sorted(broker.node_id for broker in image.brokers.values() if not broker.active))
+    away = tuple(sorted(set(image.brokers).difference(disks.working(image, image.brokers))))
     if not away or not is_enabled(image, config):
         return []
     indexes: dict[bytes, list[int]] = {}

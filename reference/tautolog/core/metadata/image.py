@@ -60,6 +60,20 @@ class Broker:
         """Whether this broker may lead partitions and be in sync."""
         return not self.fenced and not self.in_controlled_shutdown
 
+    def record(self) -> RegisterBrokerRecord:
+        """The record that gives this state."""
+        return RegisterBrokerRecord(
+            self.node_id,
+            self.incarnation_id,
+            self.epoch,
+            self.endpoints,
+            self.features,
+            self.rack,
+            self.fenced,
+            self.in_controlled_shutdown,
+            self.log_dirs,
+        )
+
     def endpoint(self, listener: str) -> Address | None:
         """Host and port of the listener with this name."""
         return next(((end.host, end.port) for end in self.endpoints if end.name == listener), None)
@@ -179,20 +193,7 @@ class Image:
 
     def _records_without_acls(self) -> list[MetadataRecord]:
         records: list[MetadataRecord] = [FeatureLevelRecord(name, level) for name, level in self.features.items()]
-        records += (
-            RegisterBrokerRecord(
-                node.node_id,
-                node.incarnation_id,
-                node.epoch,
-                node.endpoints,
-                node.features,
-                node.rack,
-                node.fenced,
-                node.in_controlled_shutdown,
-                node.log_dirs,
-            )
-            for node in self.brokers.values()
-        )
+        records += (node.record() for node in self.brokers.values())
         for (resource_type, resource_name), configs in self.configs.items():
             records += (ConfigRecord(resource_type, resource_name, name, value) for name, value in configs.items())
         for entity, quotas in self.quotas.items():

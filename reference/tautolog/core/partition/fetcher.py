@@ -312,6 +312,8 @@ class Fetcher:
             if data.records:
                 if self._begins_earlier(partition, data):
                     return 5 * FILE, more
+                if key in self._failing:  # a full disk needs the leader's deletions, also if the append fails again
+                    partition.follow(data.high_watermark, data.log_start_offset)
                 segments = len(partition.log.segments)
                 in_sync = partition.log_end_offset >= data.high_watermark
                 count, size = partition.append_fetched(data.records, self._runtime.now)

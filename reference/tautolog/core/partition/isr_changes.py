@@ -26,7 +26,7 @@ from tautolog.core.messages.alter_partition import (
     AlterPartitionResponsePartitionData,
     BrokerState,
 )
-from tautolog.core.metadata import image
+from tautolog.core.metadata import disks, image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Durable, Outcome
 from tautolog.core.partition.partition import Partition
@@ -88,7 +88,9 @@ class IsrChanges:
         if state is not None and state.may_join(node_id, partition.high_watermark):
             broker = self._metadata.image.brokers.get(node_id)
             # After a restart, a fetch from before it says nothing about the records that the broker still has (KIP-903).
-            if broker is not None and broker.active and broker.epoch == state.progress[node_id].broker_epoch:
+            if broker is None or not broker.active or broker.epoch != state.progress[node_id].broker_epoch:
+                return
+            if not disks.stays_out(self._metadata.image, broker, state.isr):
                 self._propose(partition, [*state.isr, node_id])
 
     def broker_changed(self, node_id: int) -> None:

@@ -61,11 +61,14 @@ class Maintenance:
     def start(self) -> None:
         """Set the timers."""
         config = self._config
-        retain = partial(self._begin, RETENTION, self._retention)
-        self._every("log.retention.check.interval.ms", retain, first=config.get_int("log.initial.task.delay.ms"))
+        self._every("log.retention.check.interval.ms", self.retain, first=config.get_int("log.initial.task.delay.ms"))
         self._every("log.flush.offset.checkpoint.interval.ms", self._work.exceeded)
         if config.get_bool("log.cleaner.enable"):
             self._clean_later()
+
+    def retain(self) -> None:
+        """Run retention in all logs."""
+        self._begin(RETENTION, self._retention)
 
     def _every(self, interval: str, work: Action, first: int | None = None) -> None:
         """Repeat `work`. The broker config `interval` has the time between two runs."""

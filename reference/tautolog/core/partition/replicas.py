@@ -317,6 +317,10 @@ class Replicas:
 
     # deleting and stopping
 
+    def retain(self) -> None:
+        """Delete what retention does not keep, without waiting for its interval."""
+        self._maintenance.retain()
+
     def _delete(self, topic: Topic, index: int) -> None:
         """Delete one partition and its files."""
         key = topic.name, index

@@ -43,7 +43,7 @@ from tautolog.core.messages.fetch_snapshot import (
 )
 from tautolog.core.messages.vote import VoteRequest, VoteResponse
 from tautolog.core.node import Durable, Token
-from tautolog.core.ports import StorageError, StorageFull
+from tautolog.core.ports import StorageError
 from tautolog.core.protections import Protection
 from tautolog.core.quorum import state
 from tautolog.core.quorum.answers import fetched
@@ -53,6 +53,7 @@ from tautolog.core.quorum.follower import STAGGER_MS, Follower
 from tautolog.core.quorum.joining import Joining
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.member import TOPIC, Member, StateMachine, Timing
+from tautolog.core.quorum.reader import Reader
 from tautolog.core.quorum.records import VoterEndpoint
 from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
 from tautolog.core.quorum.state import NOBODY, ElectionState
@@ -109,6 +110,7 @@ class Quorum(Member):
         self._lost = 0, NOBODY
         """The last leader that this voter has lost, with its epoch. It does not follow it again because another voter still does."""
         self.role: Follower | Election | Leader = Follower(self)
+        self.reader = Reader(self, machine, lambda: self._applied, self._apply, self._read_to)
 
     # lifecycle
 
@@ -179,6 +181,13 @@ class Quorum(Member):
         """The leader, or -1 if it is unknown."""
         return self.election.leader_id
 
+    @property
+    def controller_id(self) -> int:
+        """The node that takes requests for the controller, or -1. The reader may know an epoch that the disk has refused."""
+        reader = self.reader
+        newer = reader.epoch > self.epoch or (reader.epoch == self.epoch and self.leader_id == NOBODY)
+        return reader.leader_id if newer and reader.leader_id != NOBODY else self.leader_id
+
     def append(self, values: Sequence[bytes]) -> int:
         """On the leader: write values as one batch and return the offset after them.
 
@@ -205,7 +214,12 @@ class Quorum(Member):
         if epoch == self.epoch and (known or lost or leader_id == NOBODY):
             return
         self._attempts = 0 if leader_id != NOBODY else self._attempts
-        self.enter(epoch, leader_id)
+        try:
+            self.enter(epoch, leader_id)
+        except StorageError:  # it stays in the old epoch and promises nothing, but its broker goes on serving reads
+            if isinstance(self.role, Leader):
+                self.resign()
+            return
         role = Follower(self)
         self._become(role)
         role.start()
@@ -245,7 +259,7 @@ class Quorum(Member):
             granted = self.role.granted
         try:
             self.save(vote)
-        except StorageFull as error:
+        except StorageError as error:
             if len(self.voters) == 1:
                 raise
             # The voters may share one disk. If each candidate stopped, the cluster could not even serve reads.
@@ -262,7 +276,13 @@ class Quorum(Member):
         self.save(self.election._replace(leader_id=self.node_id))
         role = Leader(self, granted)
         self._become(role)
-        role.start()
+        try:
+            role.start()
+        except StorageError as error:
+            if len(self.voters) == 1:
+                raise
+            self.runtime.report("error", f"this node cannot become the controller: {error}")
+            self.end_epoch()
 
     def resign(self) -> None:
         """Stop being the leader or a candidate, and wait for a leader in a later epoch."""
@@ -283,10 +303,13 @@ class Quorum(Member):
         """This follower has all committed records, so it may ask for a vote."""
         self._joining.caught_up()
 
-    def _apply(self) -> None:
+    def _read_to(self, offset: int) -> None:
+        self._applied = offset
+
+    def _apply(self, first: Iterable[int] = ()) -> None:
         """Apply committed values to the state machine, unless a job does it already. It also takes the later ones."""
         if self._applier is None or not self._applier.running:
-            self._applier = self.runtime.slices.urgent.start("a change of the metadata", self._applying())
+            self._applier = self.runtime.slices.urgent.start("a change of the metadata", self._applying(first))
 
     def _applying(self, first: Iterable[int] = ()) -> Work:
         """Do `first`, and apply all values below the high watermark. If the disk cannot read them, try again later."""
@@ -294,7 +317,7 @@ class Quorum(Member):
         reached = -1
         while reached < self.high_watermark:
             reached = self.high_watermark
-            committed = self.log.values(self._applied, reached)
+            committed = self.log.values(self._applied, reached) if self._applied < reached else iter(())
             while True:
                 try:
                     batch = next(committed, None)
@@ -312,6 +335,8 @@ class Quorum(Member):
 
     def _use_applied(self) -> None:
         """Lead, resign or write a snapshot. All three depend on the values that are applied, not only committed."""
+        if self._applied > self.high_watermark:
+            return  # the reader is ahead of the log
         if isinstance(self.role, Leader) and not self._leads and self.log.epoch_at(self._applied - 1) == self.epoch:
             self._leads = True
             self._machine.lead(self.epoch)
@@ -328,6 +353,9 @@ class Quorum(Member):
 
     def restored(self, content: Snapshot) -> None:
         """A snapshot of the leader has replaced the log. It includes the values that were not applied yet."""
+        if self.log.snapshot.offset < self._applied:  # the reader is ahead, and the image must not go back
+            self.high_watermark = self.log.snapshot.offset
+            return
         if self._applier is not None:
             self._applier.cancel()
         work = self._applying(self._restoring(content))
@@ -354,8 +382,14 @@ class Quorum(Member):
                 self.runtime.reply(token, VoteResponse(ErrorCode.INVALID_REQUEST), Durable.NOTHING)
                 return
             self.learn_epoch(data.replica_epoch, NOBODY)
+            if data.replica_epoch > self.epoch:  # the disk has refused the epoch
+                self.runtime.reply(token, VoteResponse(ErrorCode.KAFKA_STORAGE_ERROR), Durable.NOTHING)
+                return
         following = isinstance(self.role, Follower) and self.role.has_leader
-        answer = answer_vote(self, body, gave_up=not following and not isinstance(self.role, Leader))
+        try:
+            answer = answer_vote(self, body, gave_up=not following and not isinstance(self.role, Leader))
+        except StorageError:  # the vote is still free
+            answer = VoteResponse(ErrorCode.KAFKA_STORAGE_ERROR)
         granted = bool(answer.topics) and answer.topics[0].partitions[0].vote_granted
         promises = granted and not body.topics[0].partitions[0].pre_vote
         self.runtime.reply(token, answer, Durable.METADATA if promises else Durable.NOTHING)

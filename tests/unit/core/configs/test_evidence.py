@@ -49,6 +49,8 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
     "cordoned.log.dirs": "unit/core/controller/test_cordons.py::test_cordon_of_the_start_counts_until_a_change_lifts_it",
     "controller.quorum.voters": "interop/net/test_separate_roles.py::test_brokers_outside_the_quorum_serve_clients",
     "delete.topic.enable": "unit/core/api/test_topics_admin.py::test_deletion_can_be_disabled",
+    "disk.reserve.bytes": "unit/net/test_reserve.py::test_config_sets_the_size",
+    "disk.stall.timeout.ms": "simulation/core/test_bad_disks.py::test_stall_timeout_is_a_config",
     "errors.deadletterqueue.auto.create.topics.enable": "unit/core/share/test_share_dead_letters.py::test_broker_creates_the_topic_if_it_may",
     "fetch.max.bytes": "unit/core/api/test_fetch.py::test_broker_config_limits_the_size_of_a_fetch",
     "group.consumer.max.size": "unit/core/groups/test_consumer_groups.py::test_full_group_refuses_members",

@@ -121,6 +121,8 @@ class MetadataLoads(Check):
         copy = disk.copy(METADATA_FOLDER)
         if any(snapshot.offset > offset for snapshot in snapshots.stored(copy)):
             return 300  # a snapshot of the leader replaces the log as soon as it is durable
+        if offset > live.high_watermark:
+            return 300  # the disk did not work, and the log has not caught up with the reader
         twin = twin_of(broker, copy)
         vars(twin.quorum).update(start_election=lambda: None, _use_applied=lambda: None)
         with loading(broker.node_id, "the metadata log"):

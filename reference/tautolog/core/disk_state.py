@@ -1,0 +1,109 @@
+"""Whether the disk of this node works, and what the node does while it does not.
+
+The server decides it (`tautolog.net.disk_probe`). `/ready`, the metrics, `cluster health` and the hand-over all use this one state.
+
+While the disk does not work:
+
+* The heartbeats name the data directory as offline, so the controller moves the partitions (`tautolog.core.controller.disks`).
+* The node reads the metadata into memory, so it learns of the new leaders (`tautolog.core.quorum.reader`).
+* An active controller resigns, unless the disk is only full: the metadata log then uses the reserve.
+* On a full disk, retention does not wait for its next interval.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from tautolog.core.lifecycle import Lifecycle
+from tautolog.core.messages import api_keys
+from tautolog.core.messages.list_offsets import ListOffsetsRequest
+from tautolog.core.node import Request
+from tautolog.core.partition.replicas import Replicas
+from tautolog.core.problems import OwnProblem
+from tautolog.core.quorum.quorum import Quorum
+from tautolog.core.runtime import Runtime
+from tautolog.core.timers import Timer
+
+RETAIN_AGAIN_MS: Final = 5000
+_WITHOUT_DISK: Final = frozenset(
+    {
+        api_keys.API_VERSIONS,
+        api_keys.METADATA,
+        api_keys.FIND_COORDINATOR,
+        api_keys.DESCRIBE_CLUSTER,
+        api_keys.DESCRIBE_CONFIGS,
+        api_keys.DESCRIBE_LOG_DIRS,
+    }
+)
+_ANY_REPLICA: Final = -2
+
+
+def needs_no_sync(request: Request) -> bool:
+    """Whether an answer promises nothing about records. Such answers lead clients to other brokers, and tools to the problem."""
+    body = request.body
+    return request.key in _WITHOUT_DISK or (type(body) is ListOffsetsRequest and body.replica_id == _ANY_REPLICA)
+
+
+class Kind(StrEnum):
+    """Why a disk does not work. The values are kinds of `tautolog.core.problems`."""
+
+    FULL = "disk-full"
+    STALLED = "disk-stalled"
+    FAILING = "disk-failing"
+
+
+class DiskProblem(NamedTuple):
+    """`text` is a sentence for the operator."""
+
+    kind: Kind
+    text: str
+
+
+_ADVICE: Final = {
+    Kind.FULL: "Enlarge the disk, delete a topic, or lower retention.ms or retention.bytes. The broker returns by itself.",
+    Kind.STALLED: "Check the disk and the kernel's log. The broker returns by itself when the disk works.",
+    Kind.FAILING: "Check the mount, the permissions and the kernel's log, or replace the disk.",
+}
+
+
+class DiskState:
+    """`problem` is None while the disk works."""
+
+    def __init__(self, runtime: Runtime, quorum: Quorum, lifecycle: Lifecycle, replicas: Replicas) -> None:
+        self.problem: DiskProblem | None = None
+        self._runtime = runtime
+        self._quorum = quorum
+        self._lifecycle = lifecycle
+        self._replicas = replicas
+        self._retention: Timer | None = None
+        runtime.problems.watch(self._problems)
+
+    def _problems(self) -> Iterator[OwnProblem]:
+        if self.problem is not None:
+            kind, text = self.problem
+            yield OwnProblem(kind.value, f"cannot use its disk: {text}", _ADVICE[kind])
+
+    def change(self, problem: DiskProblem | None) -> None:
+        """The server has a new result."""
+        before, self.problem = self.problem, problem
+        if (before and before.kind) == (problem and problem.kind):
+            return
+        if self._retention is not None:
+            self._retention.cancel()
+        if problem is None:
+            self._runtime.report("info", "the disk works again")
+            self._quorum.reader.stop()
+        else:
+            self._runtime.report("error", f"{problem.text}: other replicas take over, if there are any")
+            if problem.kind is Kind.FULL:
+                self._retention = self._runtime.after(0, self._retain)
+            else:
+                self._quorum.end_epoch()
+            self._quorum.reader.start()
+        self._lifecycle.tell_disk(offline=problem is not None)
+
+    def _retain(self) -> None:
+        self._retention = self._runtime.after(RETAIN_AGAIN_MS, self._retain)
+        self._replicas.retain()
