@@ -17,7 +17,7 @@ from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import NO_EPOCH, EpochCache
-from tautolog.core.log.scan import PIECE, scan
+from tautolog.core.log.scan import PIECE, regular_batches, scan
 from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Segment
 from tautolog.core.messages._base import Buffer
 from tautolog.core.ports import Storage, StorageError
@@ -30,6 +30,8 @@ FILE: Final = "damaged-offsets"
 _UNCOVERED: Final = Struct(">q4xi")
 """The base offset and the leader epoch of a batch."""
 _PLACES_KEPT: Final = 64
+_SMALL_BATCH: Final = 128 << 10
+"""For a larger batch, the checksum costs more than the code around it."""
 _MOST_SUSPICIONS: Final = 64
 
 Found: TypeAlias = tuple[int, Batch, Buffer]
@@ -189,6 +191,8 @@ class Integrity:
 
     def read(self, offset: int, max_bytes: int, end_offset: int, *, at_least_one: bool) -> tuple[Buffer, int]:
         """`Reader.read`, and the offset after the result. The result ends before a damaged batch, unless that is the first one."""
+        if regular := self._read_regular(offset, max_bytes, end_offset):
+            return regular
         parts: list[Buffer] = []
         buffer: Buffer = b""
         first = last = size = 0
@@ -218,6 +222,28 @@ class Integrity:
             rest = memoryview(buffer)[first:last]
             return (rest if len(rest) == size else b"".join([*parts, rest])), batch.next_offset
         return b"", offset
+
+    def _read_regular(self, offset: int, max_bytes: int, end_offset: int) -> tuple[Buffer, int] | None:
+        """Continue an earlier read of small batches, several times faster than `walk`. None leaves the decision to it."""
+        cached = self._places.get(offset)
+        if cached is None or self.damages or self.may_have_gaps(offset):
+            return None
+        segment, (position, _, epoch) = cached
+        length = min(max_bytes, segment.size - position)
+        if length < 2 * HEADER_SIZE:
+            return None
+        try:
+            if not _may_fit(self.storage.read(segment.log_path, position, HEADER_SIZE), 0, min(length, _SMALL_BATCH)):
+                return None
+            data = memoryview(self.storage.read(segment.log_path, position, length))
+        except StorageError:
+            self.suspect(offset)
+            raise
+        size, following = regular_batches(data, offset, epoch, end_offset)
+        if not size or following > min(self.end_of(segment), segment.base_offset + MAX_RELATIVE_OFFSET + 1):
+            return None
+        self._remember(segment, Place(position + size, following, epoch))
+        return data[:size], following
 
     def _segments_from(self, offset: int) -> Iterator[Segment]:
         index = max(bisect_right(self.bases, offset) - 1, 0)

@@ -7,14 +7,19 @@ Recovery and the cleaner also verify the checksums (`verify`). Bytes that are no
 from __future__ import annotations
 
 from collections.abc import Iterator
+from struct import Struct
 from typing import Final
 
 from tautolog.core.messages._base import Buffer
 from tautolog.core.ports import Storage
-from tautolog.core.records.batch import HEADER, HEADER_SIZE, MAGIC, OVERHEAD, Batch, check, parse
+from tautolog.core.records.batch import CHECKED_FROM, HEADER, HEADER_SIZE, MAGIC, OVERHEAD, Batch, check, parse
+from tautolog.core.records.crc32c import crc32c
 from tautolog.core.records.errors import RecordsError
 
 PIECE: Final = 1 << 20
+
+_CHECKED: Final = Struct(">qiibI2xi")
+"""Base offset, length, leader epoch, magic, checksum and last offset delta."""
 
 
 def scan(
@@ -44,6 +49,25 @@ def scan(
             yield position, batch, chunk
             at = batch.size
         position += at
+
+
+def regular_batches(data: memoryview, offset: int, epoch: int, end_offset: int) -> tuple[int, int]:
+    """Return the size of the whole batches in `data` that end at or below `end_offset`, and the offset after them.
+
+    The size is 0 unless all of them have the right checksum and this leader epoch, and follow `offset` without a gap.
+    """
+    at, available, unpack = 0, len(data), _CHECKED.unpack_from
+    while available - at >= HEADER_SIZE and offset < end_offset:
+        base_offset, length, leader_epoch, magic, crc, delta = unpack(data, at)
+        end = at + OVERHEAD + length
+        if base_offset != offset or leader_epoch != epoch or magic != MAGIC or delta < 0 or end - at < HEADER_SIZE:
+            return 0, offset
+        if end > available or offset + delta >= end_offset:
+            break
+        if crc32c(data[at + CHECKED_FROM : end]) != crc:
+            return 0, offset
+        at, offset = end, offset + delta + 1
+    return at, offset
 
 
 def _whole_batch(storage: Storage, path: str, position: int, end: int, chunk: Buffer) -> Buffer:

@@ -157,3 +157,31 @@ def test_equal_reads_share_a_buffer():
     first = tried.log.read(0, 9000, 100, at_least_one=True)
     tried.truncate(3)
     assert offsets(tried.log.read(0, 9000, 100, at_least_one=True)) == offsets(first)[:3]
+
+
+@pytest.mark.parametrize("number", [3, 5, 7])
+def test_checked_reads_of_small_batches_end_before_any_damaged_byte(number):
+    """The reads continue each other, and the damage is in the first, a middle or the last batch of one."""
+    tried = TryLog()
+    for _ in range(8):
+        tried.append(b"v")
+    one = size(tried)
+    for position in range(number * one, (number + 1) * one):
+        tried.disk.rot(tried.path(0), position, 0x01)
+        served = offsets(tried.log.read_checked(0, 3 * one, 8, at_least_one=True))
+        with pytest.raises(StorageError):  # noqa: PT012  # which read fails depends on the byte
+            for _ in range(3):
+                served += offsets(tried.log.read_checked(tried.log.read_end, 5 * one, 8, at_least_one=True))
+        assert served == [(offset, offset) for offset in range(number)], position
+        tried.disk.rot(tried.path(0), position, 0x01)
+
+
+@pytest.mark.parametrize(("batches", "end", "expected"), [(3, 8, [1, 2, 3]), (3, 3, [1, 2]), (50, 8, range(1, 8))])
+def test_checked_read_that_continues_another_keeps_its_limits(batches, end, expected):
+    tried = TryLog()
+    for _ in range(8):
+        tried.append(b"v")
+    tried.log.read_checked(0, 1, 8, at_least_one=True)
+    found = tried.log.read_checked(1, (batches + 1) * size(tried) - 1, end, at_least_one=False)
+    assert offsets(found) == [(offset, offset) for offset in expected]
+    assert tried.log.read_end == expected[-1] + 1

@@ -30,6 +30,16 @@ def test_megabyte_for_a_consumer(batch_bytes):
     assert calls(lambda: fetch(count)) < 195
 
 
+def test_each_small_batch_of_old_data():
+    broker = with_topic(1)
+    for _ in range(201):
+        broker.produce("orders", batch())
+    log = broker.replicas.get("orders", 0).log
+    log.read_checked(0, 1, 201, at_least_one=True)
+    assert calls(lambda: log.read_checked(1, 1 << 20, 201, at_least_one=True)) / 200 < 3
+    assert log.read_end == 201
+
+
 def cost_of_a_record(partitions, consumers, *, session):
     """The calls for one record, for consumers that wait at the end of all partitions."""
     broker = with_topic(partitions)
