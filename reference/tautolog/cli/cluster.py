@@ -16,7 +16,7 @@ from tautolog.cli import printing
 from tautolog.cli.broker_configs import config
 from tautolog.cli.health import health
 from tautolog.cli.members import remove, voters
-from tautolog.cli.moves import balance, drain, moves
+from tautolog.cli.moves import balance, drain, moves, replicate
 from tautolog.cli.remote import cluster_options, without_subcommand
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import Link, Unanswered, connect
@@ -35,7 +35,7 @@ PARTITIONS: Final = ("topic", "partition", "leader", "replicas", "in sync", "lag
 
 @click.group(
     invoke_without_command=True,
-    commands=[health, balance, drain, moves, remove, voters, config],
+    commands=[health, balance, drain, replicate, moves, remove, voters, config],
     subcommand_metavar="[COMMAND [ARGS]...]",
 )
 @without_subcommand

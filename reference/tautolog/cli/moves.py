@@ -1,4 +1,4 @@
-"""The commands that move replicas: `tautolog cluster balance`, `drain` and `moves`. `topic alter` uses their options, too."""
+"""The commands that move replicas: `tautolog cluster balance`, `drain`, `replicate` and `moves`. `topic alter` uses their options, too."""
 
 from __future__ import annotations
 
@@ -82,6 +82,21 @@ def drain(ids: tuple[int, ...], *, cluster: Cluster, options: Options) -> None:
         reach(link, client_moves.Drain(frozenset(ids)), options, None)
         for node_id in () if options.dry_run or options.as_json else sorted(set(ids)):
             printing.line(f"broker {node_id} has no replicas; to retire it, {brokers.next_steps(link, node_id)}")
+
+
+@click.command()
+@click.argument("factor", type=click.IntRange(1, 2**15 - 1), metavar="N")
+@move_options
+@cluster_options
+def replicate(factor: int, *, cluster: Cluster, options: Options) -> None:
+    """Give each partition at least N replicas.
+
+    Run it after a cluster has grown. It includes the internal topics for offsets, transactions and share groups, and removes no replica.
+    After Ctrl-C, run the command again to continue.
+    """
+    with connect(cluster, CHANGE_MS) as link:
+        reached = f"each partition has at least {printing.count(factor, 'replica')}"
+        reach(link, client_moves.Replicate(factor), options, reached)
 
 
 @click.command()

@@ -57,7 +57,9 @@ POLICIES = ("never", "interval", "always")
     help="Read broker configs from the KAFKA_* variables of Apache Kafka's image. They override --config.",
 )
 @click.option(
-    "--brokers", type=click.IntRange(1, 99), help="Run a cluster with this number of brokers, each in its own process."
+    "--brokers",
+    type=click.IntRange(1, 99),
+    help="Run a cluster with this number of brokers, each in its own process. A larger number grows it.",
 )
 @click.option("--racks", metavar="RACK,...", help="With --brokers: the racks of the brokers, in turn.")
 @observing_options

@@ -4,6 +4,9 @@ Broker N uses the directory `DIR/N`. `DIR/N/node.toml` is its whole configuratio
 `tautolog serve --config DIR/N/node.toml`. This process does not restart a broker that has ended. SIGTERM to this process stops all
 brokers cleanly. When this process is killed, the brokers continue.
 
+A broker without a directory joins the cluster of the others, and becomes a voter by itself. So a larger number of brokers grows the cluster,
+and a deleted directory is a replaced disk.
+
 `listeners` and `advertised.listeners` describe broker 1, and each further broker uses the next ports. If clients must log in, the
 brokers log in to each other, too.
 """
@@ -18,6 +21,7 @@ import selectors
 import shlex
 import signal
 import sys
+import tomllib
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
@@ -45,6 +49,7 @@ ONE_BROKER = frozenset(
     }
 )
 """Configs with a different value for each broker."""
+AUTO_JOIN = "controller.quorum.auto.join.enable"
 STOP_S = 12.0
 """How long a broker may take to stop before it is killed."""
 
@@ -153,16 +158,7 @@ def configure(plan: Plan) -> dict[int, Path]:
             raise Refused(
                 f"{name}={plan.settings[name]} is more than --brokers {plan.brokers}: each replica needs a broker"
             )
-    known = [number for number in numbers if (plan.data / str(number) / CONFIG).exists()]
-    others = [path.parent.name for path in plan.data.glob(f"*/{CONFIG}") if path.parent.name not in map(str, numbers)]
-    if known and (len(known) < plan.brokers or others):
-        count = len(known) + len(others)
-        raise Refused(f"{plan.data} holds a cluster of {count} brokers: start it with --brokers {count}")
-    if (plan.data / MARKER).exists():
-        raise Refused(f"{plan.data} belongs to a single broker: start it without --brokers, or take another directory")
-    cluster_id = _cluster_id(plan, known)
-    for number in numbers:
-        check(plan.data / str(number), number, cluster_id)
+    cluster_id, joining = _members(plan)
     listeners = _listeners(plan)
     settings = _with_login_of_nodes(plan.settings, [name for name in listeners[1] if name != CONTROLLERS])
     voters = ",".join(f"{number}@{join(*listeners[number][CONTROLLERS])}" for number in numbers)
@@ -179,6 +175,8 @@ def configure(plan: Plan) -> dict[int, Path]:
             "fsync": plan.fsync,
             "fsync.interval.ms": str(plan.fsync_interval_ms),
         } | dict.fromkeys(REPLICATION_FACTORS, str(min(3, plan.brokers)))
+        if number in joining:
+            configs[AUTO_JOIN] = "true"
         if plan.own:
             configs |= plan.own[number - 1]
         if plan.racks:
@@ -197,13 +195,39 @@ def configure(plan: Plan) -> dict[int, Path]:
     return paths
 
 
-def _cluster_id(plan: Plan, known: list[int]) -> str:
-    """The id of the cluster in this directory, or a new one."""
-    for number in known:
-        for line in (plan.data / str(number) / CONFIG).read_text("utf-8").splitlines():
-            if line.startswith('"cluster.id"'):
-                return str(json.loads(line.partition("=")[2]))
-    return fresh_id()
+def _members(plan: Plan) -> tuple[str, set[int]]:
+    """Return the id of the cluster in this directory or a new one, and the brokers that were not there at its first start."""
+    if (plan.data / MARKER).exists():
+        advice = "to grow it, move it to the folder 1 in a new directory, and give that one to --data"
+        raise Refused(f"{plan.data} belongs to a single broker: start it without --brokers; {advice}")
+    folders = {path.parent.name for name in (CONFIG, MARKER) for path in plan.data.glob(f"*/{name}")}
+    most = max((int(name) for name in folders if name.isdecimal()), default=0)
+    if most > plan.brokers:
+        advice = f"start it with --brokers {most}, or retire broker {most} and delete its folder"
+        raise Refused(f"{plan.data} holds a cluster of {most} brokers: {advice}")
+    numbers = range(1, plan.brokers + 1)
+    stored = {number: _stored_configs(plan.data / str(number) / CONFIG) for number in numbers}
+    identities = {number: check(plan.data / str(number), number) for number in numbers}
+    ids = [identity.cluster_id for identity in identities.values() if identity is not None]
+    new = [number for number in numbers if ids and identities[number] is None and not stored[number]]
+    ids += [str(configs["cluster.id"]) for configs in stored.values() if "cluster.id" in configs]
+    cluster_id = ids[0] if ids else fresh_id()
+    for number in numbers:
+        check(plan.data / str(number), number, cluster_id)
+    if new and max(new) > most:
+        advice = f"tautolog cluster replicate {min(3, plan.brokers)}, and tautolog cluster balance"
+        text = "the cluster grows to %d brokers; its partitions stay where they are until you run: %s"
+        logging.getLogger("tautolog").warning(text, plan.brokers, advice)
+    # The config stays, because this start may end before the broker has its vote.
+    return cluster_id, {*new, *(number for number, configs in stored.items() if configs.get(AUTO_JOIN) == "true")}
+
+
+def _stored_configs(path: Path) -> dict[str, object]:
+    """The configs of the last start. It may have ended while it wrote them."""
+    try:
+        return tomllib.loads(path.read_text("utf-8"))
+    except (OSError, ValueError):
+        return {}
 
 
 def _listeners(plan: Plan) -> dict[int, dict[str, Address]]:

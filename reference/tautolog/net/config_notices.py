@@ -100,7 +100,10 @@ class Notices:
         if topic is not None and topic.partitions and config in self._static:
             wanted, count = int(definitions.trim(self._static[config])), len(topic.partitions[0].replicas)
             if count < wanted:
-                self._warn(f"{config} is {wanted}, but {name} has {count}: reassign it when there are enough brokers")
+                advice = (
+                    f"when there are enough brokers, run: tautolog topic alter {name} --replication-factor {wanted}"
+                )
+                self._warn(f"{config} is {wanted}, but {name} has {count}: {advice}")
 
 
 def _place(kind: int, resource: str) -> str:

@@ -121,11 +121,11 @@ def test_cluster_in_a_directory_of_another_program_is_refused(tmp_path):
     assert "was not written by Tautolog" in cluster(tmp_path)
 
 
-def test_changed_number_of_brokers_is_refused(tmp_path):
-    for number in ("1", "2"):
+def test_smaller_number_of_brokers_is_refused(tmp_path):
+    for number in ("1", "4"):
         (tmp_path / number).mkdir()
         (tmp_path / number / "node.toml").write_text('"cluster.id" = "c"\n', "utf-8")
-    assert "start it with --brokers 2" in cluster(tmp_path)
+    assert "start it with --brokers 4" in cluster(tmp_path)
 
 
 @pytest.mark.slow

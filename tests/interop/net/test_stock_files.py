@@ -67,7 +67,6 @@ def test_three_nodes_found_one_cluster(tmp_path):
         assert "orders" in run(nodes[2], "topic", "list")
         shutil.rmtree(nodes[0].data)
         start(stack, nodes[:1])
-        run(nodes[1], "cluster", "voters", "add", "1")
         run(nodes[1], "cluster", "health", "--wait", "60")
 
 
@@ -162,3 +161,33 @@ def test_directory_without_voters_does_not_become_a_cluster_of_its_own(tmp_path)
     node.launch()
     assert node.ended() == 74
     assert "does not name the voters: set controller.quorum.voters" in node.log_text()
+
+
+@pytest.mark.nightly
+def test_single_broker_grows_and_then_loses_its_disk(tmp_path):
+    """The first records of its metadata log name its listener for clients, because it had no other one."""
+    ports = free_ports(3)
+    with Served(tmp_path) as single:
+        run(single, "topic", "create", "orders")
+        run(single, "produce", "orders", text="3 apples\n")
+    nodes = [
+        Node(
+            tmp_path / str(number),
+            node_id=number,
+            listeners=f"PLAINTEXT://127.0.0.1:{single.port if number == 1 else 0},CONTROLLER://127.0.0.1:{port}",
+            controller_quorum_bootstrap_servers=",".join(f"127.0.0.1:{one}" for one in ports),
+            controller_quorum_auto_join_enable=str(number > 1).lower(),
+        )
+        for number, port in enumerate(ports, 1)
+    ]
+    single.data.rename(nodes[0].data)
+    with ExitStack() as stack:
+        start(stack, nodes)
+        run(nodes[1], "cluster", "replicate", "3")
+        wait_for(lambda: run(nodes[1], "cluster", "voters").count("voter") == 3)
+        for node in nodes:
+            node.kill()
+            shutil.rmtree(node.data)
+            node.start()
+            assert run(node, "cluster", "health", "--wait", "60").endswith("the cluster is healthy\n")
+        assert run(nodes[0], "consume", "orders") == "3 apples\n"

@@ -1,12 +1,15 @@
 """The files that each release wrote open whole. The worker's stores are in `tests/interop/worker/test_stored_state.py`."""
 
 import json
+import shutil
 import tarfile
 
 import pytest
 from tools.releases import STORED, outputs
 
 from support.command import command
+from support.served import wait_for
+from tautolog.local.served import Served
 from tautolog_spec.models import MODULES
 
 ORDERS = {(f"key {number}", f"order {number}") for number in range(20)}
@@ -86,6 +89,26 @@ def test_backup_is_restored(file, broker):
     topic = f"restored-{file.parent.name}"
     assert command("restore", file, "--topic", topic, *bootstrap)[0] == 0
     assert_has_the_orders(topic, *bootstrap)
+
+
+@pytest.mark.nightly
+@each("data.tar.xz")
+def test_data_directory_grows_into_a_cluster_that_survives_its_loss(file, tmp_path):
+    settings = {"allow.anonymous.listeners": "PLAINTEXT"}  # the directory can have users
+    unpack(file, tmp_path / "old")
+    (tmp_path / "data").mkdir()
+    (tmp_path / "old" / "data").rename(tmp_path / "data" / "1")
+    with Served(tmp_path, settings, brokers=3) as cluster:
+        bootstrap = "--bootstrap", cluster.bootstrap
+        assert command("cluster", "replicate", 3, *bootstrap)[0] == 0
+        wait_for(lambda: [row["counts"] for row in document("cluster", "voters", *bootstrap)] == [True] * 3)
+    shutil.rmtree(tmp_path / "data" / "1")
+    with Served(tmp_path, settings, brokers=3) as cluster:
+        bootstrap = "--bootstrap", cluster.bootstrap
+        assert command("cluster", "health", "--wait", 60, *bootstrap) == (0, "the cluster is healthy\n")
+        assert_has_the_orders("orders", *bootstrap)
+        (group,) = document("group", "describe", "billing", *bootstrap)
+        assert [row["committed"] for row in group["partitions"]] == [1, 1]
 
 
 @each("data.tar.xz")

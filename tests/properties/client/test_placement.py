@@ -126,6 +126,15 @@ def test_resize_only_adds_or_only_removes_in_one_topic(cluster, factor):
         assert new[0] == old[0], "the preferred leader stays"
 
 
+def test_replicate_only_adds_and_spreads_the_new_replicas():
+    assignment = {("small", index): (1,) for index in range(6)} | {("large", 0): (1, 2, 3, 4)}
+    moves = placement.replicate(assignment, dict.fromkeys((1, 2, 3, 4)), [1, 2, 3, 4], 3)
+    assert [(move.topic, move.after[0], len(set(move.after))) for move in moves] == [("small", 1, 3)] * 6
+    assert Counter(node_id for move in moves for node_id in move.added) == {2: 4, 3: 4, 4: 4}
+    with pytest.raises(ValueError, match="too many replicas"):
+        placement.replicate(assignment, dict.fromkeys((1, 2)), [1, 2], 3)
+
+
 def test_replica_that_is_not_in_sync_leaves_first():
     (move,) = placement.resize({("t", 0): (1, 2, 3)}, {}, [1, 2, 3], "t", 2, {("t", 0): [2, 3]})
     assert move.after == (2, 3)

@@ -1,4 +1,4 @@
-"""Moves replicas until the cluster has reached a goal: it is balanced, brokers are empty, or a topic has a replication factor.
+"""Moves replicas until the cluster has reached a goal: it is balanced, brokers are empty, or topics have a replication factor.
 
 Nothing is stored outside the cluster. The controller finishes a move that has begun, and removes an old replica only when the new ones
 are in sync. So a run can end at any moment. The next run plans from the targets of the moves that it finds, and continues.
@@ -131,6 +131,25 @@ class Resize:
     def includes(self, move: Move) -> bool:
         """See `Goal`."""
         return move.topic == self.topic
+
+
+@attrs.frozen
+class Replicate:
+    """Each partition has at least `factor` replicas, also those of the internal topics."""
+
+    factor: int
+    leaving: frozenset[int] = attrs.field(default=frozenset(), init=False)
+
+    def plan(self, now: Snapshot) -> list[Move]:
+        """See `Goal`."""
+        try:
+            return placement.replicate(now.assignment, now.racks, now.takers, self.factor)
+        except ValueError:
+            raise Failed(f"the topics cannot have {self.factor} replicas: {_takers(now.takers)}") from None
+
+    def includes(self, move: Move) -> bool:
+        """See `Goal`."""
+        return len(move.before) < self.factor
 
 
 class Progress(NamedTuple):

@@ -90,6 +90,16 @@ def resize(
     return layout.moves()
 
 
+def replicate(assignment: Assignment, racks: Racks, brokers: Collection[int], factor: int) -> list[Move]:
+    """Add replicas until each partition has at least `factor`. Raises `ValueError` if there are too few brokers."""
+    layout = _Layout(assignment, racks, brokers)
+    for partition, replicas in layout.replicas.items():
+        while len(replicas) < factor:
+            layout.add_best(partition, len(replicas))
+    layout.even_out_replicas(only_new=True)
+    return layout.moves()
+
+
 class _Layout:
     """An assignment while it is changed. Only `brokers` take replicas."""
 

@@ -84,7 +84,8 @@ class QuorumDrill:
                 nodes.start(self._wiped)
                 if self._in_turn and (node_id := self._wait("voters", timeouts=2)) is not None:
                     self._soon()
-                    stream.pick([self._strike, lambda _: None])(node_id)
+                    if stream.below(2) == 0:
+                        self._strike(node_id)
             stream.pick(scenes)()
             self._repair(stream.pick([300_000, 700_000, 1_000_000]))
         self._has_faults = False
