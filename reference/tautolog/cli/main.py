@@ -28,6 +28,7 @@ COMMANDS = {
     "backup": ("backup", "Save the records and the configs of a topic in a file."),
     "restore": ("backup", "Create a topic from a backup."),
     "fsck": ("fsck", "Find damage in a data directory, and predict the losses of a start."),
+    "recover": ("recover", "Continue a cluster that has lost the disks of most of its voters."),
     "acl": ("acl", "Add, list and delete permissions."),
     "quota": ("quota", "Set, list and delete the quotas of users, client ids and addresses."),
     "tenant": ("tenant", "Add, list and delete tenants: users with their own prefix and quotas."),

@@ -58,7 +58,8 @@ _NO_CONTROLLER: Final = Problem(
     Severity.ERROR,
     "no-controller",
     "there is no active controller, so no leader can be elected and no topic can change",
-    "start the voters that are down, and check the network between them: more than half of them must run with their own disks",
+    "start the voters that are down, and check the network between them: more than half of them must run with their own disks; "
+    "if these are gone for ever, see tautolog recover --help",
 )
 
 

@@ -38,6 +38,10 @@ class NewerDataError(StorageError):
     """A newer program has written data that this one cannot read. The node must stop, because it must not skip the data."""
 
 
+class DiskGivenUpError(NewerDataError):
+    """A recovery has continued the cluster without this disk. The node must stop, because it could continue the old history."""
+
+
 class SyncFailed(Exception):  # noqa: N818  # it is a state of the disk
     """A sync failed. The content of the disk is unknown now, so the node stops and acknowledges no more records.
 

@@ -49,6 +49,7 @@ QUICK = {
     "user list": 0,
     "acl list": 1,  # the broker has no authorizer
     "fsck .": 64,  # no data directory
+    "recover . --lost 1,2": 64,  # same
     "serve --set num.partitions=0": 64,
     "console --store memory:": 64,
     "console --store sqlite:///a": "worker",

@@ -30,6 +30,7 @@ from tautolog.core.messages.vote import (
 )
 from tautolog.core.node import Durable, Failure, Outcome
 from tautolog.core.protections import Protection
+from tautolog.core.quorum import given_up
 from tautolog.core.quorum.member import TOPIC, Member
 from tautolog.core.quorum.state import NOBODY
 
@@ -96,6 +97,7 @@ class Election:
         )
 
     def _answered(self, voter: int, outcome: Outcome) -> None:
+        given_up.check_answer(self._runtime, outcome)
         if self._left:
             return
         if isinstance(outcome, Failure):

@@ -28,6 +28,7 @@ from tautolog.core.messages.fetch_snapshot import (
 from tautolog.core.node import Durable, Failure, FailureKind, Outcome
 from tautolog.core.ports import NewerDataError, StorageError
 from tautolog.core.protections import Protection
+from tautolog.core.quorum import given_up
 from tautolog.core.quorum.member import TOPIC, Member
 from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
 from tautolog.core.quorum.state import NOBODY
@@ -196,6 +197,7 @@ class Follower:
         self._telling = False
 
     def _fetched(self, node_id: int, position: tuple[int, int], outcome: Outcome) -> None:
+        given_up.check_answer(self._runtime, outcome)
         if self._left:
             return
         if isinstance(outcome, Failure):
@@ -236,7 +238,7 @@ class Follower:
         self._expect_as_new_voter()
         if again:
             self._fetch(node_id)
-        if not self._left and not self._member.behind and data.diverging_epoch.epoch < 0:
+        if not self._over() and not self._member.behind and data.diverging_epoch.epoch < 0:
             self._member.caught_up()
 
     def _take(self, data: PartitionData) -> bool:

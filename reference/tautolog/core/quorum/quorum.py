@@ -45,7 +45,7 @@ from tautolog.core.messages.vote import VoteRequest, VoteResponse
 from tautolog.core.node import Durable, Token
 from tautolog.core.ports import StorageError
 from tautolog.core.protections import Protection
-from tautolog.core.quorum import state
+from tautolog.core.quorum import given_up, state
 from tautolog.core.quorum.answers import fetched
 from tautolog.core.quorum.description import describe
 from tautolog.core.quorum.election import Election, answer_vote
@@ -116,6 +116,7 @@ class Quorum(Member):
 
     def start(self) -> None:
         """Start with the data on the disk, and look for a leader. Raises `StorageError`."""
+        given_up.check_start(self.runtime.storage)
         content = self.log.open()
         if not self.voters:
             raise StorageError("its metadata log does not name the voters: set controller.quorum.voters")
@@ -381,6 +382,9 @@ class Quorum(Member):
             if data.replica_id < 0 or not self._plausible(data.replica_epoch):
                 self.runtime.reply(token, VoteResponse(ErrorCode.INVALID_REQUEST), Durable.NOTHING)
                 return
+            if data.replica_directory_id in self.voters.lost:
+                self.runtime.reply(token, VoteResponse(given_up.ERROR), Durable.NOTHING)
+                return
             self.learn_epoch(data.replica_epoch, NOBODY)
             if data.replica_epoch > self.epoch:  # the disk has refused the epoch
                 self.runtime.reply(token, VoteResponse(ErrorCode.KAFKA_STORAGE_ERROR), Durable.NOTHING)
@@ -435,6 +439,8 @@ class Quorum(Member):
         wanted = body.topics[0].partitions[0]
         if wanted.fetch_offset < 0 or not self._plausible(wanted.current_leader_epoch):
             return FetchResponse(0, ErrorCode.INVALID_REQUEST)
+        if wanted.replica_directory_id in self.voters.lost:
+            return FetchResponse(0, given_up.ERROR)
         if wanted.current_leader_epoch > self.epoch:
             self.learn_epoch(wanted.current_leader_epoch, NOBODY)
         if isinstance(self.role, Leader):

@@ -1,0 +1,147 @@
+"""Continues a cluster from the metadata of one stopped node, after a majority of the voters has lost its disks.
+
+This gives up the guarantee of Raft: changes that only the lost voters had are gone. The result is one new snapshot, so a crash leaves either
+the old state or the new one. In this snapshot:
+
+* This node is the only voter. The places of the others are vacant, so each gets its vote again when it has copied the snapshot.
+* The lost disks are given up (`quorum/given_up.py`).
+* Only replicas that remain can lead. Otherwise the controller would wait for the lost leader of a partition, elect it when it returns with an
+  empty disk, and the remaining replica would delete its records.
+* Offsets, epochs and producer ids jump ahead, because the lost changes may have used the next ones. Brokers and clients may still know those.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from typing import Final
+
+from tautolog.core.metadata.image import Image, Partition
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.metadata.records import NO_LEADER, BrokerRegistrationChangeRecord
+from tautolog.core.node import CONTROLLERS
+from tautolog.core.quorum import given_up, snapshots, state
+from tautolog.core.quorum.log import MetadataLog
+from tautolog.core.quorum.records import Voter, VoterEndpoint
+from tautolog.core.quorum.snapshots import SnapshotId
+from tautolog.core.quorum.voters import Voters
+from tautolog.core.runtime import Runtime
+from tautolog.core.steps import finish
+from tautolog.core.topic_partition import TopicPartition
+
+SKIPPED_EPOCHS: Final = 10_000
+SKIPPED_OFFSETS: Final = 100_000_000
+SKIPPED_PRODUCER_IDS: Final = 1_000_000_000
+
+
+class NotRecoverable(Exception):  # noqa: N818  # it describes the node
+    """A recovery is not possible or not needed. The text says why."""
+
+
+class Recovery:
+    """The recovery from the disk of `runtime`, without the nodes in `lost`. Only `write` changes the metadata.
+
+    Raises `NotRecoverable` or `StorageError`.
+    """
+
+    def __init__(self, runtime: Runtime, node_id: int, directory_id: bytes, lost: Collection[int]) -> None:
+        self._runtime = runtime
+        self._node_id = node_id
+        self._lost = lost
+        given_up.check_start(runtime.storage)
+        log, self._metadata = MetadataLog(runtime, Voters([])), Metadata()
+        finish(self._metadata.restoring(log.open().values, log.snapshot.offset))
+        # This node cannot know whether its last records were committed, so they count.
+        for end_offset, _, values in log.values(log.snapshot.offset, log.end_offset):
+            self._metadata.commit(values, end_offset)
+        self.position = log.last_epoch, log.end_offset
+        """Of several remaining nodes, the one with the highest position has the newest metadata."""
+        self.before = log.voters.latest
+        self._epoch = max(log.last_epoch, state.load(runtime.storage).epoch)
+        self._check()
+        self.voters = self._new_voters(directory_id)
+        self.in_sync: list[TopicPartition] = []
+        """The partitions with a lost replica of which a remaining one had all committed records, as far as this node knows."""
+        self.behind: list[TopicPartition] = []
+        """Those whose remaining replicas may lack committed records."""
+        self.gone: list[TopicPartition] = []
+        """Those without a remaining replica. They begin again without records."""
+        for name, partition in self._partitions():
+            remaining = self._remaining(partition.replicas)
+            if remaining != partition.replicas:
+                complete = self._remaining(partition.isr + partition.elr)
+                (self.in_sync if complete else self.behind if remaining else self.gone).append(name)
+
+    @property
+    def _image(self) -> Image:
+        return self._metadata.image
+
+    def _partitions(self) -> Iterator[tuple[TopicPartition, Partition]]:
+        for name, topic in sorted(self._image.topics.items()):
+            for index, partition in enumerate(topic.partitions):
+                yield (name, index), partition
+
+    def _remaining(self, nodes: list[int]) -> list[int]:
+        return [node_id for node_id in nodes if node_id not in self._lost]
+
+    def _check(self) -> None:
+        voters, brokers = self.before, self._image.brokers
+        if not voters:
+            raise NotRecoverable("its metadata log does not name the voters; take a node that has run in the cluster")
+        if self._node_id in self._lost:
+            raise NotRecoverable(f"it belongs to node {self._node_id}, so that node is not lost")
+        for node_id in sorted({*self._lost} - {*voters.ids, *voters.vacant, *brokers}):
+            raise NotRecoverable(f"its metadata has no node {node_id}; the voters are {_ids(voters.ids)}")
+        # A voter that has registered with another disk has lost its vote, too.
+        voting = [
+            node_id
+            for node_id in self._remaining(voters.ids)
+            if node_id not in brokers or any(voters.has(node_id, one) for one in brokers[node_id].log_dirs)
+        ]
+        if len(voting) >= voters.majority:
+            text = f"of the voters {_ids(voters.ids)}, a majority remains: start {_ids(voting)}, and nothing is lost"
+            raise NotRecoverable(text)
+
+    def _new_voters(self, directory_id: bytes) -> Voters:
+        before, brokers = self.before, self._image.brokers
+        places = {**before.vacant, **{voter.voter_id: voter for voter in before}}
+        disks = [voter.voter_directory_id for voter in places.values() if voter.voter_id in self._lost]
+        disks += [one for node_id in sorted(self._lost) if node_id in brokers for one in brokers[node_id].log_dirs]
+        own = places.pop(self._node_id, None)
+        address = brokers[self._node_id].endpoint(CONTROLLERS) if self._node_id in brokers else None
+        if own is None and address is not None:
+            own = Voter(self._node_id, directory_id, [VoterEndpoint(CONTROLLERS, *address)])
+        if own is None:
+            raise NotRecoverable(f"node {self._node_id} is neither a voter nor a broker; take another node")
+        return Voters(
+            [own._replace(voter_directory_id=directory_id)],
+            places.values(),
+            (node_id for node_id in before.removed if node_id != self._node_id),
+            dict.fromkeys(disk for disk in (*before.lost, *disks) if any(disk)),
+        )
+
+    def write(self) -> None:
+        """Store the new metadata durably. Raises `StorageError` or `SyncFailed`."""
+        image = self._image
+        for broker in list(image.brokers.values()):
+            image.apply(BrokerRegistrationChangeRecord(broker.node_id, broker.epoch, fenced=1))
+        for _, partition in self._partitions():
+            self._without_leader(partition)
+        image.next_producer_id += SKIPPED_PRODUCER_IDS
+        snapshot = SnapshotId(self.position[1] + SKIPPED_OFFSETS, self._epoch + SKIPPED_EPOCHS)
+        wall_ms = self._runtime.now.wall_ms
+        data = snapshots.encode(self._metadata.snapshot(), self.voters, epoch=snapshot.epoch, wall_ms=wall_ms)
+        self._runtime.storage.replace(snapshot.path, data)
+        self._runtime.storage.sync_all()
+
+    def _without_leader(self, partition: Partition) -> None:
+        """Give a partition the state that it has when all brokers have stopped. The usual elections of KIP-966 then continue it."""
+        complete = self._remaining(partition.isr + partition.elr)
+        last_leaders = [node_id for node_id in (partition.leader, *partition.last_known_elr) if node_id != NO_LEADER]
+        best = [*self._remaining(last_leaders), *complete, *self._remaining(partition.replicas), *partition.replicas]
+        partition.leader, partition.isr, partition.elr, partition.last_known_elr = NO_LEADER, [], complete, best[:1]
+        partition.leader_epoch += SKIPPED_EPOCHS
+        partition.partition_epoch += SKIPPED_EPOCHS
+
+
+def _ids(nodes: Collection[int]) -> str:
+    return ", ".join(map(str, nodes))

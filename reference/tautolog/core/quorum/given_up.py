@@ -1,0 +1,37 @@
+"""Stops a disk that returns after a recovery from a lost majority has given it up (`Voters.lost`).
+
+Two such disks are still a majority of the old voters, and would continue the old history as a second cluster. So each member of the recovered
+cluster refuses their votes and fetches with `ERROR`. A node that gets this answer once writes a file, and never starts again.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final, NoReturn
+
+from tautolog.core.errors import ErrorCode
+from tautolog.core.node import METADATA_FOLDER, Answer, Outcome
+from tautolog.core.ports import DiskGivenUpError, Storage, StorageError
+from tautolog.core.runtime import Runtime
+
+ERROR: Final = ErrorCode.INCONSISTENT_VOTER_SET
+PATH: Final = f"{METADATA_FOLDER}/given-up"
+_TEXT: Final = "the cluster was recovered without this disk: start the node with an empty data directory"
+
+
+def check_start(storage: Storage) -> None:
+    """Raises `DiskGivenUpError` if the cluster has refused this disk before."""
+    if storage.size(PATH):
+        _stop()
+
+
+def check_answer(runtime: Runtime, outcome: Outcome) -> None:
+    """Stop the node if this answer refuses its disk. Call it also for late answers: an election can be won before they arrive."""
+    if isinstance(outcome, Answer) and getattr(outcome.message, "error_code", None) == ERROR:
+        with suppress(StorageError):  # then the next start is refused in the same way
+            runtime.storage.replace(PATH, f"{_TEXT}\n".encode())
+        runtime.when_durable(_stop)
+
+
+def _stop() -> NoReturn:
+    raise DiskGivenUpError(_TEXT)

@@ -1,0 +1,35 @@
+"""`tautolog recover` changes a directory only when it is told to, and refuses wrong input."""
+
+import json
+
+import pytest
+
+from support.command import command
+from tautolog.local.served import Served
+
+
+def files(root):
+    return {path: path.read_bytes() for path in root.rglob("*") if path.is_file()}
+
+
+@pytest.mark.parametrize("lost", ["", "1,", "one", "-1", "²"])
+def test_lost_must_be_node_ids(lost, tmp_path):
+    assert command("recover", tmp_path, f"--lost={lost}") == (64, f"--lost {lost}: write node ids, such as 1,2")
+
+
+@pytest.mark.slow
+def test_only_an_accepted_recovery_of_a_stopped_node_changes_its_directory(tmp_path):
+    root = tmp_path / "data" / "2"
+    with Served(tmp_path, brokers=2) as cluster:
+        assert command("topic", "create", "orders", "--bootstrap", cluster.bootstrap)[0] == 0
+        assert "is in use" in command("recover", root, "--lost", 1, "--accept-data-loss")[1]
+    before = files(root)
+    assert command("recover", root.parent, "--lost", 1)[0] == 64
+    assert command("recover", root, "--lost", 5, "--accept-data-loss")[0] == 1
+    shown = json.loads(command("recover", root, "--lost", 1, "--json")[1])
+    assert (shown["recovered"], shown["node"], shown["voters"], shown["gone"]) == (False, 2, [1, 2], [])
+    assert shown["in_sync"] + shown["behind"] == [{"topic": "orders", "partition": 0}]
+    assert files(root) == before
+    assert command("recover", root, "--lost", 1, "--accept-data-loss")[0] == 0
+    assert command("fsck", root)[0] == 0
+    assert "a majority remains: start 2" in command("recover", root, "--lost", 1, "--accept-data-loss")[1]
