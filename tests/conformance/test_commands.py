@@ -281,8 +281,9 @@ def test_node_that_this_host_cannot_reach_is_not_removed(operator, monkeypatch):
 
     with monkeypatch.context() as patch:
         patch.setattr(Cluster, "connection", refusing)
-        assert "still runs, according to the controller" in operator.run("cluster remove 3 --dry-run", 1)
+        refusal = operator.run("cluster remove 3 --dry-run", 1)
     operator.run("cluster config --broker 3 --delete cordoned.log.dirs")
+    assert "still runs, according to the controller" in refusal
 
 
 def test_config_of_one_broker_wins_over_that_of_the_cluster(operator):

@@ -60,6 +60,8 @@ class Link:
     def __init__(self, cluster: Cluster, answer_ms: int) -> None:
         self.cluster = cluster
         self.silent: set[int] = set()
+        self._were_silent: set[int] = set()
+        """They have not answered since, so they come last when any broker would do."""
         self._answer_ms = answer_ms
         address, connection = cluster.first_connection(answer_ms)
         self._addresses = {FIRST: address}
@@ -75,6 +77,7 @@ class Link:
     def metadata(self, topics: list[str] | None = None) -> MetadataResponse:
         """Return the brokers, and these topics or all. Raises `Unanswered` if no broker answers."""
         nodes = sorted(self._addresses, key=lambda node_id: node_id in self.silent)
+        self._were_silent |= self.silent
         self.silent = set()
         wanted = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
         for node_id in nodes:
@@ -132,18 +135,20 @@ class Link:
             version = self._connections[node_id].version(api)
             if version is None:
                 raise Unsupported(f"{broker} is too old for {type(body).__name__}")
-            return self._connections[node_id].ask(api.key, version, body)
+            answer = self._connections[node_id].ask(api.key, version, body)
         except BROKEN as error:
             self._drop(node_id)
             if reused and node_id != FIRST and not isinstance(error, TimeoutError):
                 return self.ask(node_id, api, body)
             raise Unanswered(f"{broker} does not answer: {error}") from None
+        self._were_silent.discard(node_id)
+        return answer
 
     def to_controller(self) -> int:
         """Return a broker that is the controller or forwards requests to it. Raises `Unanswered`."""
         if not self._brokers:
             self.metadata([])
-        for node_id in self._brokers:
+        for node_id in sorted(self._brokers, key=self._were_silent.__contains__):
             if node_id not in self.silent:
                 return node_id
         raise Unanswered(f"no broker of {self.cluster} answers")
