@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Final
 
 from tautolog.core.configs import definitions, support
 from tautolog.core.configs.definitions import Resource, Source, base_name
+from tautolog.core.configs.throttles import SET_BY_COMMAND
 from tautolog.core.metadata import displaced, names
-from tautolog.core.partition.throttles import SET_BY_COMMAND
 
 if TYPE_CHECKING:
     from tautolog.core.configs.broker import BrokerConfig

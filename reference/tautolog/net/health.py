@@ -11,7 +11,7 @@ from typing import Final
 
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.partition.throttles import RATES
+from tautolog.core.configs.throttles import RATES
 from tautolog.core.problems import SEVERITIES as OWN_SEVERITIES
 from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.standing import Quorum, State, of_answer

@@ -14,13 +14,14 @@ from typing import Any
 import attrs
 
 from tautolog.campaign.checks.observer import Due, Node, Observer, Replica, Rule, around
+from tautolog.core.configs.throttles import FOLLOWER_RATE
 from tautolog.core.messages.fetch import FetchableTopicResponse, FetchPartition, FetchTopic, PartitionData
 from tautolog.core.metadata import displaced
 from tautolog.core.node import Failure, Outcome, Report
 from tautolog.core.partition.fetcher import RETRY_MS, Fetcher
 from tautolog.core.partition.followers import FollowerSession
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.throttles import FOLLOWER_RATE, LOOK_AGAIN_MS, UNLIMITED
+from tautolog.core.partition.throttles import LOOK_AGAIN_MS, UNLIMITED
 from tautolog.core.records.batch import parse
 from tautolog.core.timers import Action
 from tautolog.sim.guarantees import Guarantee

@@ -32,6 +32,7 @@ from tautolog.campaign.swarm.tolerance import has_vote
 from tautolog.campaign.transactional import COPIED
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
+from tautolog.core.configs.throttles import RATES
 from tautolog.core.groups.group import Group
 from tautolog.core.messages import api_keys
 from tautolog.core.messages.alter_partition_reassignments import (
@@ -43,7 +44,6 @@ from tautolog.core.messages.elect_leaders import ElectLeadersRequest
 from tautolog.core.metadata import cordons, displaced
 from tautolog.core.metadata.disks import is_offline
 from tautolog.core.metadata.image import Partition
-from tautolog.core.partition.throttles import RATES
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin

@@ -7,8 +7,8 @@ from typing import Final
 from tautolog.campaign.applications import AdminApplication, Application, SharedState
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.core.configs.definitions import Resource
+from tautolog.core.configs.throttles import FOLLOWER_REPLICAS, LEADER_REPLICAS, RATES
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
-from tautolog.core.partition.throttles import FOLLOWER_REPLICAS, LEADER_REPLICAS, RATES
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.consumer import Consumer

@@ -11,8 +11,8 @@ from tautolog.client.admin.configs import Changes, Config
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import Link
 from tautolog.core.configs.definitions import base_name
+from tautolog.core.configs.throttles import RATES
 from tautolog.core.metadata import displaced
-from tautolog.core.partition.throttles import RATES
 
 _UNLISTED: Final = (
     *RATES,

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from tautolog.client.admin import configs
 from tautolog.client.admin.placement import Move
 from tautolog.client.link import Link
-from tautolog.core.partition.throttles import FOLLOWER_REPLICAS, LEADER_REPLICAS, RATES, SET_BY_COMMAND
+from tautolog.core.configs.throttles import FOLLOWER_REPLICAS, LEADER_REPLICAS, RATES, SET_BY_COMMAND
 
 LISTS: Final = LEADER_REPLICAS, FOLLOWER_REPLICAS
 ALL_REPLICAS: Final = "*"

@@ -14,6 +14,7 @@ from itertools import islice
 from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.configs.throttles import FOLLOWER_REPLICAS
 from tautolog.core.errors import ErrorCode
 from tautolog.core.log.integrity import DamagedData
 from tautolog.core.messages._base import Buffer
@@ -28,7 +29,7 @@ from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Token
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
-from tautolog.core.partition.throttles import FOLLOWER_REPLICAS, Throttle, is_listed
+from tautolog.core.partition.throttles import Throttle, is_listed
 from tautolog.core.ports import StorageError
 from tautolog.core.protections import Protection
 from tautolog.core.runtime import Runtime

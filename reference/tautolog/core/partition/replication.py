@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.configs.throttles import FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS
 from tautolog.core.messages.fetch import FetchRequest, FetchResponse
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Token
@@ -13,7 +14,7 @@ from tautolog.core.partition.fetcher import Fetcher
 from tautolog.core.partition.followers import Followers
 from tautolog.core.partition.isr_changes import IsrChanges
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.throttles import FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, Throttle
+from tautolog.core.partition.throttles import Throttle
 from tautolog.core.protections import Protection
 from tautolog.core.runtime import Runtime
 from tautolog.core.topic_partition import TopicPartition

@@ -15,18 +15,12 @@ from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import BadValue, trim
+from tautolog.core.configs.throttles import FOLLOWER_RATE, FOLLOWER_REPLICAS
 from tautolog.core.metadata import displaced
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime import Runtime
 
-LEADER_RATE: Final = "leader.replication.throttled.rate"
-FOLLOWER_RATE: Final = "follower.replication.throttled.rate"
-LEADER_REPLICAS: Final = "leader.replication.throttled.replicas"
-FOLLOWER_REPLICAS: Final = "follower.replication.throttled.replicas"
-RATES: Final = LEADER_RATE, FOLLOWER_RATE
-SET_BY_COMMAND: Final = {name: f"tautolog.owns.{name}" for name in RATES}
-"""For each rate, the config by which the commands mark it as theirs (`client/admin/throttles.py`). No broker reads it."""
 UNLIMITED: Final = 2**63 - 1
 
 PORTION_MS: Final = 50
