@@ -191,7 +191,8 @@ def batches(buffer: Buffer, position: int = 0) -> Iterator[Batch]:
 
 def check(buffer: Buffer, position: int, batch: Batch) -> bool:
     """Whether the checksum of the batch at `position` is right."""
-    view = buffer if isinstance(buffer, bytes) else memoryview(buffer)
+    # A slice of `bytes` is a copy. Only for a small batch is that cheaper than a view.
+    view = buffer if batch.size < 2048 and isinstance(buffer, bytes) else memoryview(buffer)
     return crc32c(view[position + _ATTRIBUTES_AT : position + batch.size]) == batch.crc
 
 
