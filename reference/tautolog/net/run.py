@@ -235,6 +235,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
             _observe(options, broker, server, web, DiskProbe(broker, server, storage, options.data))
             for number in (signal.SIGTERM, signal.SIGINT):
                 loop.add_signal_handler(number, server.stop)
+            allocator.start()  # before the recovery, whose scan needs a large buffer for each piece
             return await server.run(partial(started, late))
 
         def started(late: asyncio.TimerHandle | None) -> None:
@@ -242,7 +243,6 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
                 late.cancel()
             joined(options.data)
             collector.start()
-            allocator.start()
             _say(
                 "info", f"listening on {write_listeners(listeners.bound)}, node {broker.node_id} of {broker.cluster_id}"
             )
