@@ -1,6 +1,6 @@
 """Measures where Tautolog ends: `python -m benchmarks.limits [PART…] [--scale FACTOR] [--write]`.
 
-Each part prints one table in Markdown. All parts together need Linux, 5 GB of disk and about four minutes. The temporary folder must be
+Each part prints one table in Markdown. All parts together need Linux, 5 GB of disk and a few minutes. The temporary folder must be
 on a disk and not in memory; `TMPDIR` chooses it.
 """
 
@@ -41,7 +41,7 @@ def main() -> None:
 def markdown(rows: Iterable[Sequence[str]]) -> Iterator[str]:
     """Yield the lines of a table. The first row is its head."""
     for number, row in enumerate(rows):
-        yield f"| {' | '.join(row)} |".replace("|  |", "| |")
+        yield "|" + "".join(f" {cell} |" if cell else " |" for cell in row)
         if number == 0:
             yield "|" + "---|" * len(row)
 

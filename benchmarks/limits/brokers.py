@@ -41,11 +41,8 @@ def rows(_folder: Path, scale: float) -> Iterator[list[str]]:
         *(f"{costs['idle'].total / idle_s / brokers:.2f} ms" for (brokers, _), costs in pairs),
     ]
     yield [
-        "crash and return, for each replica of the broker",
-        *(
-            f"{(costs['crash'].total + costs['return'].total) * brokers / (3 * partitions):.2f} ms"
-            for (brokers, partitions), costs in pairs
-        ),
+        "creation, for each partition",
+        *(f"{costs['create'].total / partitions:.2f} ms" for (_, partitions), costs in pairs),
     ]
 
 

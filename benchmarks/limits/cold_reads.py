@@ -17,7 +17,7 @@ from benchmarks.limits.machine import bytes_read, drop_pages
 from tautolog.local.process import Fork
 from tautolog.local.served import Served
 
-STORED = 2 * 10**9
+STORED = 10**9
 PARTITIONS = 8
 RECORDS = 16
 """Records of 1 KB in a batch."""
@@ -36,10 +36,10 @@ def rows(folder: Path, scale: float) -> Iterator[list[str]]:
         drop_pages(served.data)
         yield ["none", "", "", *_latencies(producer.latencies_ms(lambda count: count < ALONE * min(scale, 1)))]
         for title, consumers, cold in [
-            ("1, from the disk", 1, True),
-            ("1, from the page cache", 1, False),
-            (f"{PARTITIONS}, from the disk", PARTITIONS, True),
-            (f"{PARTITIONS}, from the page cache", PARTITIONS, False),
+            ("1, after the drop", 1, True),
+            ("1, once more", 1, False),
+            (f"{PARTITIONS}, after the drop", PARTITIONS, True),
+            (f"{PARTITIONS}, once more", PARTITIONS, False),
         ]:
             if cold:
                 drop_pages(served.data)

@@ -48,8 +48,6 @@ def _measure(folder: Path, size: int, patience: float) -> dict[str, str]:
         with timed("create the topic, and write to each partition"):
             client.create(size)
             client.write_to_all(size, batch)
-        with timed("write to each partition again"):
-            client.write_to_all(size, batch)
         _await_rest(served, SETTLE_S * patience)
 
         before = sum(spent().values())
