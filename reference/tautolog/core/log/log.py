@@ -698,8 +698,7 @@ class Log:
         if self._rounds.running:  # the cleaner replaces the files of the indexes
             return
         for segment in self._segments[: bisect_left(self._bases, self._written.segment)]:
-            if segment.unload_if_unused():
-                self._reader.forget_positions_in(segment)
+            segment.unload_if_unused()
 
     def _raise_start(self, offset: int, count: int) -> None:
         """Move the start of the log.

@@ -76,10 +76,6 @@ class Reader:
         self._positions.clear()
         self._last = None
 
-    def forget_positions_in(self, segment: Segment) -> None:
-        """Let the next read of this segment search its batch, which loads the index."""
-        self._positions = {offset: place for offset, place in self._positions.items() if place[0] is not segment}
-
     def read(self, offset: int, max_bytes: int, end_offset: int, *, at_least_one: bool) -> Buffer:
         """Return whole batches that end at or below `end_offset`.
 

@@ -246,18 +246,17 @@ class Segment:
         if not self._loaded:
             finish(self.loading())
 
-    def unload_if_unused(self) -> bool:
-        """Free the indexes if they were not needed since the last call, and if their files have all entries. Return whether it did."""
+    def unload_if_unused(self) -> None:
+        """Free the indexes if they were not needed since the last call, and if their files have all entries."""
         used, self._used = self._used, False
         if used or not self.complete or not self.index.written or self._files_in_doubt:
-            return False
+            return
         if (self.index.written, self.times.written) != (len(self.index), len(self.times)):
-            return False
+            return
         if self.log_path != self.path(LOG):  # a rewritten segment gets its index files with its final name
-            return False
+            return
         self.index, self.times = OffsetIndex(), TimeIndex()
         self._loaded, self._indexed = False, True
-        return True
 
     def loading(self) -> Work:
         """`load` in slices."""

@@ -52,12 +52,14 @@ def test_indexes_stay_until_a_checkpoint_has_written_them():
     assert entries(tried.log) == before
 
 
-def test_a_reader_in_a_freed_segment_loads_its_index_again():
+def test_a_reader_continues_without_the_index_and_a_new_one_loads_it():
     tried = long_log(50)
     assert offsets(tried.log.read(25, 1, 50, at_least_one=True)) == [(25, 25)]
     two_runs_of_retention(tried)
     before = entries(tried.log)
     assert offsets(tried.log.read(26, 1, 50, at_least_one=True)) == [(26, 26)]
+    assert entries(tried.log) == before
+    assert offsets(tried.log.read(24, 1, 50, at_least_one=True)) == [(24, 24)]
     assert entries(tried.log) > before
 
 
