@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ctypes
 import json
+import math
 import random
 import time
 from collections.abc import Mapping
@@ -177,7 +178,7 @@ class Producer(Client):
             raise OSError("librdkafka refused a record")
         self.sent += count
 
-    def run(self, count: int, ahead: int, seconds: float = float("inf")) -> int:
+    def run(self, count: int, ahead: int, seconds: float = math.inf) -> int:
         """Send `count` records or until the time is over, with at most `ahead` in the client. Wait for the answers; return the number."""
         before, end = self.sent, time.perf_counter() + seconds
         while (left := count - (self.sent - before)) and (self.sent == before or time.perf_counter() < end):
@@ -190,10 +191,12 @@ class Producer(Client):
         self._await_queue(0)
 
     def _await_queue(self, length: int) -> None:
-        deadline = time.monotonic() + TIMEOUT_S
-        while self._lib.rd_kafka_outq_len(self._handle) > length:
-            if time.monotonic() > deadline:
-                raise TimeoutError(f"records were not acknowledged in {TIMEOUT_S:g} s")
+        shortest, deadline = math.inf, math.inf
+        while (waiting := self._lib.rd_kafka_outq_len(self._handle)) > length:
+            if waiting < shortest:  # a cold broker is slow, but has not failed
+                shortest, deadline = waiting, time.monotonic() + TIMEOUT_S
+            elif time.monotonic() > deadline:
+                raise TimeoutError(f"no record was acknowledged for {TIMEOUT_S:g} s")
             time.sleep(PAUSE_S)
             self._lib.rd_kafka_poll(self._handle, 0)  # the length includes statistics that nobody has read
 

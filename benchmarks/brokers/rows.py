@@ -37,7 +37,7 @@ class Row(NamedTuple):
     load: Load
     figures: tuple[str, ...] = ("MB/s",)
     length: float = 1.0
-    overhead_s: float = 0.6
+    overhead_s: float = 0.7
     warm_share: float = 1.0
     optional: bool = False
     fsync: str | None = None
@@ -75,7 +75,7 @@ def rows(scale: float = 1.0) -> list[Row]:
     pause = "longest time without an acknowledgement after"
     stored = max(1000, int(400_000 * scale))
     return [
-        Row("single", ONE, single, _single("1"), requests, warm_share=8),
+        Row("single", ONE, single, _single("1"), requests, warm_share=12),
         Row("produce-16kb", ONE, "batches of 16 KB", _batches(1000, 16_384, "1")),
         Row("produce-1mb", ONE, "batches of 1 MB, records of 1 KB", _batches(1000, 1_000_000, "1")),
         Row("produce-100b", ONE, "batches of 1 MB, records of 100 B", _batches(100, 1_000_000, "1"), records),
@@ -114,7 +114,7 @@ def rows(scale: float = 1.0) -> list[Row]:
         Row("queues-write", QUEUES, "write records of 1 KB, 16 at once", queue_loads.write, ("MB/s",), 0.5),
         Row("queues-read", QUEUES, "read records of 1 KB", queue_loads.read, ("MB/s",), 0.5, 0.4),
         Row("start", ONE, "start until the first answer", loads.start, ("s",), 0, 2.5, warm_share=0),
-        Row("three-single", THREE, single, _single("all"), requests, overhead_s=1, warm_share=16),
+        Row("three-single", THREE, single, _single("all"), requests, overhead_s=1.5, warm_share=20),
         Row("three-delay", THREE, delay, loads.delay(1000, 1000), DELAYS, overhead_s=1, warm_share=3),
         Row(
             "three-1mb",

@@ -48,7 +48,8 @@ def _verdict(measured: Mapping[str, Series], columns: Sequence[str], figure: str
         ratio = f"{spreads[columns[0]].median / spreads[columns[1]].median:.2f}"
     best = (max if more_is_better(figure) else min)(spreads, key=lambda name: spreads[name].median)
     equal = [name for name, one in spreads.items() if one.low <= spreads[best].high and one.high >= spreads[best].low]
-    return [ratio, "tie" if len(equal) == len(spreads) else ", ".join(equal)]
+    mark = COLD if any(series.steady is False for series in measured.values()) else ""
+    return [ratio + mark, ("tie" if len(equal) == len(spreads) else ", ".join(equal)) + mark]
 
 
 def figures(rows: Sequence[Row], results: Results) -> str:

@@ -68,6 +68,8 @@ FOR_MEASUREMENTS: Final = {
     # The files of a deleted topic go at once. By default they stay for a minute, and would be written to the disk in later turns.
     "log.segment.delete.delay.ms": "100",
     "log.initial.task.delay.ms": "100",
+    # Kafka syncs a segment when it is full. A turn writes less than this, so the disk stays out of the measurement.
+    "log.segment.bytes": str(2**31 - 1),
 }
 """The settings of Apache Kafka in a comparison."""
 

@@ -1,0 +1,91 @@
+"""The saved results of `python -m benchmarks`, their tables, and the division of the time."""
+
+import attrs
+import pytest
+from benchmarks import publish
+from benchmarks.brokers import budget, results, tables
+from benchmarks.brokers.rows import QUEUES, rows
+
+from tautolog.experiments.systems.harness import Sample, Series, Work
+
+ROWS = {row.name: row for row in rows()}
+
+
+def series(*megabytes, **more):
+    """Turns of a second with 2,000 requests, in which the broker works for 0.5 s and the client for 0.25 s."""
+    turns = [Sample(Work(1, one * 10**6, 2000, {"s": one}), 1.0, 0.5, 0.0, 0.25, 0.0, 40.0) for one in megabytes]
+    return Series(turns=turns, **more)
+
+
+def result(ours, kafka):
+    found = {"Tautolog": ours, "Apache Kafka": kafka}
+    return results.Result("MB/s", "2030-01-01", results.machine(), {"Tautolog": "1.0"}, "never", 3.0, found)
+
+
+def line(name, ours, kafka):
+    return tables.figures([ROWS[name]], {name: result(ours, kafka)}).splitlines()[2]
+
+
+@pytest.mark.parametrize(
+    ("name", "kafka", "cells"),
+    [
+        ("tls", series(40, 50, 60), "50 (40–60) | 2.00 | Tautolog"),
+        ("tls", series(400, 500, 600), "500 (400–600) | 0.20 | Apache Kafka"),
+        ("tls", series(40, 50, 95), "50 (40–95) | 2.00 | tie"),
+        ("tls", series(40, 50, 60, steady=False), "50 (40–60) † | 2.00 † | Tautolog †"),
+        ("tls", series(40, error="lost a record"), "failed |  | "),
+        ("start", series(40, 50, 60), "50 (40–60) | 2.00 | Apache Kafka"),
+    ],
+)
+def test_a_line_has_medians_ranges_and_the_better_system(name, kafka, cells):
+    assert line(name, series(300, 90, 100), kafka).endswith(f"| 100 (90–300) | {cells} |")
+
+
+def test_a_table_has_the_rows_without_a_result_and_the_reason_of_a_failure():
+    text = tables.figures([ROWS["tls"], ROWS["single"]], {"tls": result(series(1), series(error="lost a record"))})
+    assert "| requests/s | not measured | not measured |" in text
+    assert text.endswith("- `tls`, Apache Kafka: lost a record")
+
+
+def test_processor_time_is_given_for_a_gigabyte_and_for_a_million_requests():
+    text = tables.costs([ROWS["tls"]], {"tls": result(series(100), series(50))})
+    assert "| `tls` | Tautolog | 5 | 2.5 | 250 | 125 | 0.50 | 0.25 | 40 |" in text
+
+
+def test_a_row_that_was_measured_again_replaces_only_itself(tmp_path):
+    old, new = result(series(1), series(2)), result(series(3), series(4, steady=True, warm_up=series(1).turns))
+    results.save(tmp_path / "again.json", {"tls": new})
+    assert publish.merge({"tls": old, "defaults": old}, [tmp_path / "again.json"]) == {"defaults": old, "tls": new}
+
+
+@pytest.mark.parametrize("change", [{"fsync": "always"}, {"series": {"new": series(1), "old": series(1)}}])
+def test_other_comparisons_are_not_published(tmp_path, change):
+    results.save(tmp_path / "trial.json", {"tls": attrs.evolve(result(series(1), series(2)), **change)})
+    with pytest.raises(ValueError, match="was measured with"):
+        publish.merge({}, [tmp_path / "trial.json"])
+
+
+@pytest.mark.parametrize("text", ["", "[]", '{"figures": {}}', '{"rows": {"tls": {"series": {}}}}'])
+def test_a_file_with_something_else_is_refused(tmp_path, text):
+    (tmp_path / "other.json").write_text(text)
+    with pytest.raises(ValueError, match="has no results"):
+        results.load(tmp_path / "other.json")
+
+
+def test_a_default_run_has_time_for_each_required_row_if_each_warm_up_takes_its_whole_share():
+    def servers(row):
+        return 5 if row.table == QUEUES else 2
+
+    every, left_s = rows(), 17 * 60 - budget.CLUSTER_START_S
+    for place, row in enumerate(every):
+        plan = budget.plan(every[place:], left_s, 3.0, 3, servers)
+        assert plan is not None or row.optional, row.name
+        if plan is not None:
+            left_s -= servers(row) * plan.rounds * (plan.seconds + row.overhead_s) + (plan.warm_s or 0)
+    assert left_s >= 0
+
+
+def test_an_optional_row_gets_no_time_that_a_required_one_needs():
+    remaining = [ROWS["transactions"], ROWS["leader-killed"]]
+    assert budget.plan(remaining, 80, 3.0, 3, lambda _: 2) is None
+    assert budget.plan(remaining, 200, 3.0, 3, lambda _: 2) is not None
