@@ -210,7 +210,8 @@ class SecureConnection(CheckedConnection):
             return
         pieces: list[Buffer] = []
         size = 0
-        for view in map(memoryview, joined(chunks)):
+        for chunk in joined(chunks):
+            view = memoryview(chunk)
             for begin in range(0, len(view), TLS_BYTES):
                 try:
                     size += self._tls.write(view[begin : begin + TLS_BYTES])

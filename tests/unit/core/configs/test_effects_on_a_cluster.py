@@ -85,8 +85,9 @@ def test_batches_in_one_answer_to_a_follower(settings):
     return _most_batches_in_an_answer(settings)
 
 
-def test_follower_can_ask_for_more_than_the_usual_answer():
-    assert _most_batches_in_an_answer({"replica.fetch.max.bytes": str(2 * MIB)}) == 6
+@shows(("replica.fetch.max.bytes", 2 * MIB, 3, 6))
+def test_follower_can_ask_for_more_than_the_usual_answer(settings):
+    return _most_batches_in_an_answer(settings)
 
 
 def _most_batches_in_an_answer(settings):
