@@ -38,6 +38,7 @@ from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.cleaning import Rounds, choose
 from tautolog.core.log.compaction import SWAP, WAIT, Cleaner, Round, finish_swap, swap_in
 from tautolog.core.log.config import LogConfig
+from tautolog.core.log.cutting import CutMark
 from tautolog.core.log.dropping import Dropped
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
@@ -47,6 +48,7 @@ from tautolog.core.log.lookup import TimestampOffset, first_at, newest
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.reader import Ahead, Reader
 from tautolog.core.log.recovery import Recovery, replay_producers
+from tautolog.core.log.reindexing import Reindexing
 from tautolog.core.log.retention import count_expired, loading_candidates
 from tautolog.core.log.rolling import must_roll
 from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Report, Segment
@@ -110,6 +112,8 @@ class Log:
         self._uncommitted: tuple[Checkpoint, int] | None = None  # the arguments of a `_complete` that came too early
         self._dropped = Dropped(folder, self._bases, report, when_durable, self._work.start)
         self._snapshots = Snapshots(storage, folder)
+        self._cut_mark = CutMark(storage, folder, when_durable)
+        self._reindexing = Reindexing(self._segments, report, when_durable)
         self._cleaned_to = 0
         self.uncleanable = False
         """Whether the cleaner has found records that it cannot write again. Another try would give the same error."""
@@ -186,6 +190,7 @@ class Log:
         """Stop using the files, because the folder will be deleted or opened again."""
         self._planned = None
         self._dropped.clear()
+        self._cut_mark.abandon()
         self._work.logs.pop(self, None)
         self._install([])
         self._rounds.stop()
@@ -193,6 +198,8 @@ class Log:
     def _install(self, segments: list[Segment]) -> None:
         """Use this list of segments from now on."""
         self._segments[:] = segments
+        for segment in segments:
+            self._reindexing.adopt(segment)
         self._bases[:] = [segment.base_offset for segment in segments]
         self._active = segments[-1] if segments else None
         self.size_bytes = sum(segment.size for segment in segments)
@@ -385,6 +392,7 @@ class Log:
     def _roll(self, segment: Segment) -> None:
         if self._active is not None:
             self._active.finish()
+        self._reindexing.adopt(segment)
         self._segments.append(segment)
         self._bases.append(segment.base_offset)
         self._active = segment
@@ -564,6 +572,10 @@ class Log:
         self._planned = None
         segment, position, end = self.integrity.find_end(max(offset, self.start_offset))
         producers, largest = self._producers_at(end), segment.largest_before(position)
+        self._cut_mark.set()
+        if self._written.high_watermark > end:  # after an unclean election; or a crash would commit the next records
+            self.high_watermark = min(self.high_watermark, end)
+            self._write_checkpoint(self._written)
         # First, because if the disk kept such a snapshot, it would later pass for one of the new batches.
         self.producers.changed |= self._snapshots.newest > end
         self._snapshots.remove_above(end)
@@ -630,6 +642,8 @@ class Log:
         """
         self._rounds.stop()
         self._planned = None
+        if then is not None:
+            self._cut_mark.set(syncs=2)
         before = self.start_offset, self.high_watermark, self._cleaned_to
         self.start_offset = self.high_watermark = self._cleaned_to = offset
         try:
@@ -811,6 +825,7 @@ class Log:
     def _replace(self, old: list[Segment], new: Segment) -> None:
         first = bisect_left(self._bases, old[0].base_offset)
         self._segments[first : first + len(old)] = [new]
+        self._reindexing.adopt(new)
         del self._bases[first + 1 : first + len(old)]
         self.size_bytes += new.size - sum(segment.size for segment in old)
         self._forget()

@@ -15,6 +15,7 @@ from tautolog.core import slices
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.compaction import finish_swaps
 from tautolog.core.log.config import LogConfig
+from tautolog.core.log.cutting import FILE as CUTTING_FILE
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.integrity import FILE as DAMAGED_FILE
@@ -100,12 +101,17 @@ class Recovery:
         self._config = config
         self._report = report
         self._now = now
-        self._cut = False
+        self._cut = self._settled = False
         self._states_from = 0  # the producer states contain all batches below this offset
 
     def run(self) -> Work:
         """Recover the log. Raises `StorageError` if the disk refuses a call."""
         names = finish_swaps(self._storage, self._folder, self._storage.list(self._folder))
+        if CUTTING_FILE in names:
+            for name in names:
+                self._storage.mark_dirty(f"{self._folder}/{name}")
+            self._settle()
+            self._cut = True  # `restart_at` may have left its removals to this recovery
         known = self._read_checkpoint(names)
         self.was_damaged = DAMAGED_FILE in names
         bases = offsets_of(names, LOG)
@@ -138,8 +144,20 @@ class Recovery:
         self.epochs.truncate_from_end(self.end_offset)
         self.epochs.truncate_from_start(self.start_offset)
         self._keep_snapshots(offsets_of(names, SNAPSHOT))
+        if self.checkpoint.high_watermark > self.end_offset:  # or the next crash would commit other records below it
+            self.checkpoint = self.checkpoint._replace(high_watermark=self.end_offset)
+            self._storage.replace(f"{self._folder}/{FILE}", self.checkpoint.encode())
+            self._cut = True
         if self._cut:
             self._storage.sync_all()
+        if CUTTING_FILE in names:
+            self._storage.remove(f"{self._folder}/{CUTTING_FILE}")
+
+    def _settle(self) -> None:
+        """Call this before the checkpoint causes a removal. If this process has written it, a power cut could still undo it."""
+        if not self._settled:
+            self._storage.sync_all()
+            self._settled = True
 
     def _read(self, name: str) -> bytes:
         path = f"{self._folder}/{name}"
@@ -174,6 +192,7 @@ class Recovery:
             # The scan begins with a segment that got no record yet, or was never synced. The earlier ones are deleted.
             for base in bases:
                 if base < point.segment:
+                    self._settle()
                     self._storage.remove(file_name(self._folder, base, LOG))
             bases = [base for base in bases if base > point.segment]
         if not bases or bases[0] <= self.start_offset:
@@ -191,6 +210,7 @@ class Recovery:
 
     def _remove_void_snapshots(self, names: list[str]) -> None:
         for offset in filter(self.checkpoint.voids, offsets_of(names, SNAPSHOT)):
+            self._settle()
             self._storage.remove(file_name(self._folder, offset, SNAPSHOT))
             names.remove(f"{offset:020d}{SNAPSHOT}")
 
@@ -210,6 +230,7 @@ class Recovery:
                 now_ms=self._now.wall_ms,
             )
             if following is not None and following <= needed_from:
+                self._settle()
                 segment.remove()  # its deletion was not complete before the crash
             else:
                 segment.found(self._storage.size(segment.log_path), indexed=base in indexed)
@@ -368,6 +389,7 @@ class Recovery:
         if self.checkpoint.recovery_point > self.start_offset:
             self._report("error", f"{self._folder}: everything below offset {end} is lost")
         for segment in reversed(self.segments):
+            self._settle()
             segment.remove()
             self._cut = True
         self.segments.clear()

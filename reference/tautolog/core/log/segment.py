@@ -79,6 +79,8 @@ class Segment:
         "interval",
         "log_path",
         "modified_ms",
+        "rebuilds",
+        "rebuilt",
         "size",
         "times",
     )
@@ -98,6 +100,9 @@ class Segment:
         self.created_ms = now_ms
         self.modified_ms = now_ms
         self.complete = False
+        self.rebuilds = 0
+        """How often the indexes of the complete segment were built again. `rebuilt` then saves them (`reindexing`)."""
+        self.rebuilt: Callable[[Segment], None] | None = None
         self._indexed = self._times_checked = True
         self._loaded = True
         self._used = True  # whether the indexes were needed since the last `unload_if_unused`
@@ -179,16 +184,18 @@ class Segment:
 
     # indexes on disk
 
-    def save(self) -> None:
+    def save(self, suffixes: tuple[str, ...] = (INDEX, TIMEINDEX)) -> None:
         """Append the new entries to the index files. A complete segment has both files, even if they are empty."""
         if self._files_in_doubt and self._loaded:
             self._fit_files()
         for suffix, index in ((INDEX, self.index), (TIMEINDEX, self.times)):
+            if suffix not in suffixes:
+                continue
             content = index.unwritten()
             if content or (self.complete and index.written == 0 and not self._has_files):
                 self._storage.append(self.path(suffix), content)
                 index.written = len(index)
-        self._has_files = self.complete
+        self._has_files = self.complete and INDEX in suffixes
 
     def _fit_files(self) -> None:
         """Let each index file end with the entries that count as written. A file that lacks some is written again."""
@@ -346,9 +353,10 @@ class Segment:
                 raise damage from None
         if why is None and self._loaded and self._has_the_entries_of(new):
             return
+        self._files_in_doubt, self._has_files = True, False
         for suffix in (INDEX, TIMEINDEX):
-            if self._storage.size(self.path(suffix)):
-                self._storage.truncate(self.path(suffix), 0)
+            self._storage.remove(self.path(suffix))
+        self._files_in_doubt = False
         self.index, self.times, self._last_indexed = new.index, new.times, new._last_indexed
         self._max_timestamp, self._max_offset = new.largest
         self._loaded = self._times_checked = True
@@ -356,7 +364,9 @@ class Segment:
             raise damage
         if self.complete:
             self.finish()
-            self.save()
+            self.rebuilds += 1
+            if self.rebuilt is not None:
+                self.rebuilt(self)
 
     def _has_the_entries_of(self, new: Segment) -> bool:
         if self.complete:

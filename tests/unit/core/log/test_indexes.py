@@ -91,6 +91,7 @@ class TestDamage:
         tried.reopen()
         assert entries(tried) == known
         assert len(tried.reports) == len(known)
+        tried.settle()
         tried.close()
         tried.reports.clear()
         tried.reopen()

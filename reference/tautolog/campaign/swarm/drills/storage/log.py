@@ -75,8 +75,10 @@ class LogDrill(Drill):
         self._losses = Losses(self._expired)
         self._shape: object = None
         self._loaded_to = self._cut_to = 0
+        self._truncating_from = 0
+        """The committed offset before a truncation. A crash may bring it back, until the next append."""
         self._damaged = self._forgetful = self._cutting = self._changed = False
-        self._rebuilt = False
+        self._half_appended = False
         self._emptied = False
         """Whether a truncation has removed all files. Then a recovery may miss deleted records, and says so."""
         self.disk.observers.append(self._note)
@@ -129,7 +131,6 @@ class LogDrill(Drill):
         return self._histories[-1]
 
     def _report(self, level: str, text: str) -> None:
-        self._rebuilt |= text.endswith("built again")
         expected = level == "info" or text.endswith(("removed", "later segments")) or _IO_ERROR in text
         # A truncation writes and removes snapshots while the checkpoint is not synced. A recovery then reads the batches.
         excused = self._damaged or self.refusals or (SNAPSHOT in text and (self._forgetful or self._histories[1:]))
@@ -198,11 +199,13 @@ class LogDrill(Drill):
         found = list(batches(data))
         for batch in found:
             mend(data, batch)
+        self._truncating_from = 0
         with self.attempt("append"):
             log.append(data, found, self._now)
         self._jobs.pop("walk", None)  # nobody appends to a log while it is loaded
         if self.failed:  # until the next sync, a power cut can bring its first batches back
             self._histories.append(history.until(end))
+            self._half_appended = True
             self._pause_appends()
         elif stream.below(4):  # most appends need no comparison of the whole log
             self._stored.entries += entries
@@ -276,8 +279,9 @@ class LogDrill(Drill):
         self._cutting = True
         self._forgetful |= unclean
         self._cut_to = end
+        self._truncating_from = max(self._truncating_from, self._losses.committed)
         with self.attempt("remove", "truncate", "replace", "read", skips=_SKIPS):
-            log.truncate(offset, partial(self._truncated, end, self.refusals))
+            log.truncate(offset, partial(self._truncated, self._log, end, self.refusals))
         self._follow_end()
         if self.failed:
             self._pause_appends()
@@ -287,7 +291,7 @@ class LogDrill(Drill):
 
     def _pause_appends(self) -> None:
         self._cutting = True
-        self._waiting.append(partial(self._truncated, self._log.end_offset, self.refusals))
+        self._waiting.append(partial(self._truncated, self._log, self._log.end_offset, self.refusals))
 
     def _follow_end(self) -> None:
         end = self._log.end_offset
@@ -297,7 +301,9 @@ class LogDrill(Drill):
             self._emptied |= not self._log.segments
             self._losses.committed = min(self._losses.committed, end)
 
-    def _truncated(self, end: int, refusals: int) -> None:
+    def _truncated(self, log: Log, end: int, refusals: int) -> None:
+        if log is not self._log:
+            return
         self._cutting = False
         if self._log.end_offset != end and refusals == self.refusals:
             fail(f"the log was truncated to {end}, but ends at {self._log.end_offset}", Guarantee.REPLICAS_AGREE)
@@ -312,7 +318,7 @@ class LogDrill(Drill):
         offset = stream.between(min(lowest, log.end_offset), log.end_offset + 2)
         waits = offset <= log.end_offset
         with self.attempt("replace"):
-            log.restart_at(offset, partial(self._truncated, offset, self.refusals) if waits else None)
+            log.restart_at(offset, partial(self._truncated, self._log, offset, self.refusals) if waits else None)
             self._cutting = waits
             self._histories.append(History(offset, offset))
             self._losses.committed = self._loaded_to = offset
@@ -441,6 +447,7 @@ class LogDrill(Drill):
     def _promise(self, history: History, start: int, end: int) -> None:
         history.synced_start, history.synced_end = start, end
         del self._histories[: self._histories.index(history)]
+        self._half_appended &= len(self._histories) > 1
 
     def _settle(self) -> None:
         """All work ends, and then the log has no files that it has given up."""
@@ -479,8 +486,9 @@ class LogDrill(Drill):
             with self.attempt(*_ANY, skips=_SKIPS):
                 self._log.open(self._now)
         self._loaded_to = self._log.end_offset
-        if self._forgetful:  # after an unclean election, the checkpoint may have an earlier high watermark
-            self._losses.committed = max(self._losses.committed, self._log.high_watermark)
+        if self._log.high_watermark > max(self._losses.committed, self._log.start_offset, self._truncating_from):
+            fail(f"the high watermark {self._log.high_watermark} is not committed", Guarantee.CONFIRMED_IS_COMMITTED)
+        self._losses.committed = max(self._losses.committed, self._log.high_watermark)
 
     def _when_durable(self, action: Action) -> None:
         self._waiting.append(action)
@@ -488,17 +496,14 @@ class LogDrill(Drill):
     def _crash(self) -> None:
         how = self.stream.pick([self._power_cut, self._power_cut, self._kill, self._kill, self._abandon])
         self.done[-1] = how.__name__.strip("_").replace("_", " ")
-        if self._rebuilt:  # a log does not notice that a power cut has taken whole entries of such an index
-            self._rebuilt = False
-            self.disk.sync_all()
         how()
 
     def _abandon(self) -> None:
         """The same process opens the log again. The old object must not use the files when its syncs end."""
-        # A recovery takes the start in the checkpoint for durable.
-        if not self._cutting and self._histories[0].synced_start == self._history.start:
-            self._log.abandon()
-            self._open(new_process=False)
+        self._log.abandon()
+        self._open(new_process=False)
+        if self._half_appended:
+            self._pause_appends()
 
     def _kill(self) -> None:
         old = self._log
@@ -506,9 +511,9 @@ class LogDrill(Drill):
         stored = old._written, min(old._written.cleaned_to, old.end_offset)
         if (self._log._written, self._log._cleaned_to) != stored:
             fail(f"the checkpoint was {old._written}, and is {self._log._written} now", Guarantee.RESTORED)
-        if len(self._histories) > 1:  # no process knows about the unsynced truncation of the last one
-            for path in (f"{_FOLDER}/{epochs.FILE}", *(segment.log_path for segment in self._log.segments)):
-                self.disk.mark_dirty(path)
+        if self._half_appended and len(self._histories) > 1:  # as in `_append`
+            for segment in self._log.segments:
+                self.disk.mark_dirty(segment.log_path)
             self._pause_appends()
 
     def _stop(self) -> None:

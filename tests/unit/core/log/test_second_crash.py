@@ -1,0 +1,82 @@
+"""A recovery must not build on changes that the disk does not have yet. Each test tries many outcomes of the next power cut."""
+
+import pytest
+
+from support.logs import FOLDER, Seeded, TryLog, everything
+from tautolog.core.log.log import Log
+
+OUTCOMES = range(30)
+
+
+def after_power_cut(tried, seed):
+    return TryLog(tried.disk.after_power_cut(FOLDER, Seeded(seed)), **tried.config._asdict())
+
+
+def values(tried):
+    return [record.value for _, _, record in everything(tried.log)]
+
+
+@pytest.mark.parametrize("syncs", range(3))
+def test_index_that_was_built_again_is_whole_or_missing(syncs):
+    tried = TryLog(segment_bytes=500, index_interval_bytes=0)
+    for timestamp in range(1000, 1010):
+        tried.append(b"v", timestamp=timestamp)
+    tried.close()
+    largest = tried.log.segments[0].largest
+    tried.disk.remove(tried.path(0, ".timeindex"))
+    tried.disk.sync_all()
+    tried.reopen().segments[0].load()
+    for _ in range(syncs):
+        tried.disk.sync_all()
+        tried.waiting.pop(0)()
+    assert {after_power_cut(tried, seed).log.segments[0].largest for seed in range(100)} == {largest}
+
+
+def test_append_after_a_kill_does_not_mix_with_truncated_records():
+    tried = TryLog(segment_bytes=150)
+    for _ in range(4):
+        tried.append(b"old")
+    tried.disk.sync_all()
+    tried.log.truncate(1)
+    tried.reopen()
+    tried.append(b"new")
+    assert {tuple(values(after_power_cut(tried, seed))) for seed in OUTCOMES} == {(b"old",), (b"old", b"new")}
+    assert not tried.names("truncating")
+
+
+def test_truncation_leaves_no_file():
+    tried = TryLog()
+    tried.fill(2)
+    tried.truncate(1)
+    assert not tried.names("truncating")
+
+
+def test_recovery_in_the_same_process_removes_segments_only_for_a_durable_start():
+    tried = TryLog(segment_bytes=100)
+    tried.fill(4)
+    tried.close()
+    tried.reopen().delete_before(2)
+    tried.log.abandon()
+    Log(tried.disk, FOLDER, tried.config, tried.report, tried.waiting.append).open(tried.now)
+    for seed in OUTCOMES:
+        found = after_power_cut(tried, seed)
+        assert (found.reports, len(values(found))) == ([], 4 - found.log.start_offset)
+
+
+@pytest.mark.parametrize("crash_in_between", [False, True])
+def test_records_after_an_unclean_truncation_are_not_committed_by_a_crash(crash_in_between):
+    tried = TryLog()
+    tried.fill(1)
+    tried.checkpoint()
+    tried.fill(3)
+    tried.log.high_watermark = 3
+    tried.log.checkpoint()  # it saves only the high watermark, because the end is not committed
+    tried.settle()
+    tried.disk.sync_all()
+    if crash_in_between:  # the power cut keeps the truncation, and loses the checkpoint
+        tried.disk.truncate(tried.path(0), tried.disk.size(tried.path(0)) // 4)
+        tried.reopen()
+    else:
+        tried.truncate(1)
+    tried.fill(3, epoch=1)
+    assert tried.reopen().high_watermark == 1
