@@ -51,6 +51,7 @@ _BROKER = """
 `leader.replication.throttled.rate` and `follower.replication.throttled.rate` work, too. As in Kafka, they are listed only while they are
 set. See [throttles](cluster-operations.md#moves). The same holds for Tautolog's own configs
 [`auto.replica.rebalance.*`](cluster-operations.md#what-moves-by-itself).
+The configs [`disk.*`](full-and-stalled-disks.md#when-a-disk-does-not-work) are its own, too.
 """
 
 _GROUP = """

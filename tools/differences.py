@@ -40,7 +40,7 @@ OTHERS: dict[str, list[Other]] = {
         Other("Fetch, at the size limit", "ends with a whole batch", "cuts the last batch, and clients drop the rest"),
         Other(
             "The disk is full",
-            "writes fail and reads work; the broker keeps its partitions, and stops when another node starts an election",
+            "the broker hands its partitions over, serves reads of the others, and returns when there is room",
             "the broker stops",
         ),
     ],

@@ -39,6 +39,7 @@ REGISTRATION: Final = api_keys.BROKER_REGISTRATION, (4, 4)
 HEARTBEAT: Final = api_keys.BROKER_HEARTBEAT, (1, 1)
 PATH: Final = f"{METADATA_FOLDER}/broker-epoch"
 RETRY_MS: Final = 200
+DISK_RETRIES: Final = 10
 STOPPING_MS: Final = 10
 OPENING_MS: Final = 10
 """The pause between two heartbeats while logs are opened, so that the broker serves soon after the last one."""
@@ -85,6 +86,7 @@ class Lifecycle:
         self._ready = False
         self._disk_offline = False
         self._beats = 0
+        self._hurries_until = 0  # the number of the last heartbeat that may repeat the state of the disk early
         self._refusal = ErrorCode.NONE
         self._heartbeat: Timer | None = None
         self._stopped: Callable[[], None] | None = None
@@ -212,16 +214,15 @@ class Lifecycle:
             elif answer.is_fenced:
                 interval_ms = min(interval_ms, OPENING_MS if sent.want_fence else RETRY_MS)
         own = self._metadata.image.brokers.get(self._node_id)
-        if (
-            own is not None and disks.is_offline(own) != self._disk_offline
-        ):  # the controller may have failed to write it
-            interval_ms = min(interval_ms, RETRY_MS)
+        if own is not None and disks.is_offline(own) != self._disk_offline and number < self._hurries_until:
+            interval_ms = min(interval_ms, RETRY_MS)  # the controller may have failed to write the mark
         if number == self._beats:  # else a later heartbeat is on its way, and its answer sets the timer
             self._heartbeat = self._runtime.after(interval_ms, self._beat)
 
     def tell_disk(self, *, offline: bool) -> None:
         """Tell the controller at once whether the disk works."""
         changed, self._disk_offline = offline != self._disk_offline, offline
+        self._hurries_until = self._beats + DISK_RETRIES
         if changed and self._beats and 0 <= self.epoch < self._metadata.end_offset and self._stopped is None:
             self._beat()
 

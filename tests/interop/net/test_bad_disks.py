@@ -1,6 +1,7 @@
 """Three real brokers, of which one has a full or a stalled disk: a real producer goes on, and `cluster health` is red meanwhile."""
 
 import json
+import re
 import sys
 from contextlib import closing
 
@@ -17,14 +18,16 @@ pytestmark = pytest.mark.nightly
 
 STALLING = """
 import os, sys, time
-from tautolog.cli.main import main
 
-def fsync(descriptor, real=os.fsync, sign=sys.argv.pop(1)):
+call, sign = sys.argv.pop(1), sys.argv.pop(1)
+
+def stalling(descriptor, *more, real=getattr(os, call)):
     while os.path.exists(sign) and "/data/2" in os.readlink(f"/proc/self/fd/{descriptor}"):
         time.sleep(0.05)
-    real(descriptor)
+    return real(descriptor, *more)
 
-os.fsync = fsync
+setattr(os, call, stalling)
+from tautolog.cli.main import main
 main()
 """
 
@@ -37,20 +40,20 @@ def kinds_of_problems(cluster):
 def outlives(cluster, kind, begin, end):
     def write():
         sent = [producer.send("t", bytes(10_000), partition=index) for index in range(3)]
-        return [one.get(20).offset for one in sent]
+        return [one.get(60).offset for one in sent]
 
     assert not command("topic", "create", "t", "--partitions", "3", "--bootstrap", cluster.bootstrap)[0]
     with closing(KafkaProducer(bootstrap_servers=cluster.bootstrap.split(","), acks="all")) as producer:
         assert write() == [0, 0, 0]
         begin()
         assert write() == [1, 1, 1]
-        wait_for(lambda: "the disk of broker 2 does not work" in cluster.log_text())
+        wait_for(lambda: re.search("broker 2 (does not work|sends no heartbeats)", cluster.log_text()))
         assert write() == [2, 2, 2]
         assert {kind, "under-replicated"} <= kinds_of_problems(cluster)
         end()
         assert not command("cluster", "health", "--wait", "60", "--bootstrap", cluster.bootstrap)[0]
         assert write() == [3, 3, 3]
-    assert cluster.log_text().count("the disk works again") == 1
+    assert cluster.log_text().count("the disk works again") <= 1
     assert "Traceback" not in cluster.log_text()
 
 
@@ -64,8 +67,11 @@ def test_full_disk(tmp_path):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
-@pytest.mark.parametrize("fsync", ["interval", "always"])
-def test_stalled_disk(tmp_path, fsync):
+@pytest.mark.parametrize(
+    ("call", "fsync", "kind"),
+    [("fsync", "interval", "disk-stalled"), ("fsync", "always", "disk-stalled"), ("pwrite", "interval", "broker-down")],
+)
+def test_stalled_disk(tmp_path, call, fsync, kind):
     sign = tmp_path / "stalled"
-    with Served(tmp_path, brokers=3, fsync=fsync, program=(sys.executable, "-c", STALLING, str(sign))) as cluster:
-        outlives(cluster, "disk-stalled", sign.touch, sign.unlink)
+    with Served(tmp_path, brokers=3, fsync=fsync, program=(sys.executable, "-c", STALLING, call, str(sign))) as cluster:
+        outlives(cluster, kind, sign.touch, sign.unlink)

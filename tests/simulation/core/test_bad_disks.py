@@ -1,5 +1,7 @@
 """A broker whose disk is full or stalled hands its partitions over, serves what nobody else can, and returns by itself."""
 
+import errno
+
 import pytest
 
 from support.sim_lab import Lab, commit
@@ -144,6 +146,34 @@ def test_stall_timeout_is_a_config():
         lab.fault("disk-stall", "broker-1", for_ms=2000)
         assert lab.until(lambda: lab.brokers[0].node.disk.problem, 800)
         assert lab.brokers[0].node.disk.problem.kind is Kind.STALLED
+
+
+def test_one_sync_that_hangs_is_a_stall_although_small_writes_work():
+    with Brokers(1, {"disk.stall.timeout.ms": "500"}) as lab:
+        (broker,) = lab.brokers
+        lab.run(1100)
+        broker.disk.append("busy/1", b"x")
+        sync = broker.disk.begin_sync("busy")
+        assert not lab.until(lambda: broker.node.disk.problem, 2900)
+        assert lab.until(lambda: broker.node.disk.problem, 500)
+        assert not lab.until(lambda: not broker.node.disk.problem, 2000)
+        sync.run()
+        broker.disk.end_sync(sync)
+        assert lab.until(lambda: not broker.node.disk.problem, 500)
+
+
+@pytest.mark.parametrize(("number", "kind"), [(errno.EROFS, Kind.FAILING), (errno.EMFILE, None)])
+def test_other_errors_count_if_they_are_those_of_the_disk(monkeypatch, number, kind):
+    def refuse(_):
+        raise OSError(number, "refused")
+
+    with Brokers(1) as lab:
+        (broker,) = lab.brokers
+        monkeypatch.setattr(broker.disk.system, "try_write", refuse)
+        lab.run(5000)
+        assert getattr(broker.node.disk.problem, "kind", None) is kind
+        monkeypatch.undo()
+        assert lab.until(lambda: not broker.node.disk.problem, 5000)
 
 
 def test_each_relapse_doubles_the_wait():

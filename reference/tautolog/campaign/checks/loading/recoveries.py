@@ -75,6 +75,8 @@ _RULES: Final = Rules(
                 "ahead",
                 "_rounds",
                 "_dropped",
+                "_cut_mark",
+                "_reindexing",
                 "_planned",
                 "_uncommitted",
                 "uncleanable",
@@ -95,6 +97,7 @@ _RULES: Final = Rules(
             *("_storage", "interval", "created_ms", "modified_ms"),  # from the broker that opens it
             *("_loaded", "_indexed", "_times_checked", "_has_files", "_used"),  # what was read or written until now
             "_files_in_doubt",  # a recovery checks the files itself
+            *("rebuilds", "rebuilt"),  # the saving of an index that was built again
         ),
         OffsetIndex: ("written",),
         TimeIndex: ("written",),
