@@ -84,4 +84,5 @@ def test_limits_prints_a_table_for_each_part():
 
 def test_no_benchmark_lacks_a_smoke_test():
     programs = [path for path in ROOT.glob("benchmarks/*.py") if '__name__ == "__main__"' in path.read_text("utf-8")]
-    assert {f"benchmarks.{path.stem}".removesuffix(".__main__") for path in programs} == {*TABLES, *GATES}
+    names = {f"benchmarks.{path.stem}".removesuffix(".__main__") for path in programs}
+    assert names - {"benchmarks.publish"} == {*TABLES, *GATES}  # it measures nothing, and has unit tests

@@ -58,6 +58,22 @@ def test_a_row_that_was_measured_again_replaces_only_itself(tmp_path):
     assert publish.merge({"tls": old, "defaults": old}, [tmp_path / "again.json"]) == {"defaults": old, "tls": new}
 
 
+def test_publishing_writes_the_tables_between_the_marks(tmp_path, monkeypatch):
+    page, published = tmp_path / "page.md", tmp_path / "published.json"
+    page.write_text("before\n<!-- generated: one-broker -->\nstale\n<!-- end -->\nafter\n", "utf-8")
+    results.save(published, {"defaults": result(series(7), series(7))})
+    results.save(tmp_path / "new.json", {"tls": result(series(1), series(2))})
+    monkeypatch.setattr(publish, "PAGES", [page])
+    monkeypatch.setattr(publish, "PUBLISHED", published)
+    monkeypatch.setattr("sys.argv", ["publish", str(tmp_path / "new.json")])
+    publish.main()
+    text = page.read_text("utf-8")
+    assert list(results.load(published)) == ["defaults", "tls"]
+    assert "| 1 (1–1) | 2 (2–2) | 0.50 | Apache Kafka |" in text
+    assert "stale" not in text
+    assert text.endswith("<!-- end -->\nafter\n")
+
+
 @pytest.mark.parametrize("change", [{"fsync": "always"}, {"series": {"new": series(1), "old": series(1)}}])
 def test_other_comparisons_are_not_published(tmp_path, change):
     results.save(tmp_path / "trial.json", {"tls": attrs.evolve(result(series(1), series(2)), **change)})
