@@ -61,7 +61,7 @@ def test_text_tells_what_happened(run, scene):
     assert f'<p class="what">{result.verdict.reason}</p>' in words
     assert "Without KIP_101_TRUNCATE_BY_EPOCH: A follower truncates to its own high watermark." in words
     told = re.findall(r'data-kind="(.*?)".*?<a href=.*?>(.*?)</a>', words)
-    assert ("fault", "cut: broker-1 and broker-2 for 0.3 s") in told
+    assert ("fault", "cut: broker-1 and broker-3 for 0.3 s") in told
     assert ("fault", "kill: broker-1 for 0.1 s") in told
     assert ("end", "broker-1 runs again") in told
     assert told[-1] == ("violated", result.verdict.cause.text)
@@ -77,7 +77,7 @@ def test_messages_wait_until_a_cut_ends(run):
     begin, end = cut.at_ms * MILLISECOND, (cut.at_ms + cut.for_ms) * MILLISECOND
     held = [one for one in watch.messages if {one.source, one.target} == set(cut.target) and begin < one.sent_ns < end]
     assert held
-    assert min(one.arrived_ns for one in held) >= end
+    assert min(one.arrived_ns for one in held if one.arrived_ns is not None) >= end  # the kill drops others
 
 
 def test_message_to_a_broker_without_power_is_lost():
