@@ -1,16 +1,17 @@
 """Damages the logs of partitions, but only where a broker guarantees to notice it and to get the records again from another replica.
 
-A broker verifies what follows the recovery point when it starts, and each batch that it copies or cleans. It does not repair damage below
-the recovery point or in the metadata log. And as in Apache Kafka, no checksum covers the offset, the length and the epoch of a batch.
+A broker verifies what follows the recovery point when it starts, and cuts its log at damage there. Below the recovery point it repairs
+damage, also in the fields that no checksum covers. It does not check the data that it has just appended again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 from tautolog.core.log.checkpoint import FILE, Checkpoint
+from tautolog.core.log.compaction import SWAP
 from tautolog.core.log.segment import LOG, file_name, offsets_of
 from tautolog.core.records.batch import HEADER_SIZE, Batch, batches
 from tautolog.core.records.errors import RecordsError
@@ -60,7 +61,7 @@ def flip_stored_bit(disk: SimDisk, choice: int) -> None:
     if stored := _verified_at_start(disk):
         choice, number = divmod(choice, len(stored))
         path, position, data = stored[number]
-        disk.rot(path, position + HEADER_SIZE + choice % (len(data) - HEADER_SIZE), 1 << choice % 8)
+        disk.rot(path, position + HEADER_SIZE + choice % (len(data) - HEADER_SIZE), 1 << choice % 8, repairable=True)
 
 
 def misdirect_last_write(disk: SimDisk, choice: int) -> None:
@@ -77,7 +78,7 @@ def _overwrite(disk: SimDisk, path: str, position: int, data: bytes) -> None:
     with disk.without_faults():
         before = bytes(disk.read(path, position, len(data)))
     for at, (old, new) in enumerate(zip(before, data, strict=True), position):
-        disk.rot(path, at, old ^ new)
+        disk.rot(path, at, old ^ new, repairable=True)
 
 
 def byte_of_a_record(data: bytes, choice: int) -> int | None:
@@ -87,3 +88,48 @@ def byte_of_a_record(data: bytes, choice: int) -> int | None:
         return None
     batch = whole[choice % len(whole)]
     return batch.position + HEADER_SIZE + choice % (batch.size - HEADER_SIZE)
+
+
+def spoil_old_batch(disk: SimDisk, choice: int, unchecked_from: Callable[[str], int]) -> None:
+    """Change a batch below a recovery point: one bit, its whole header, or it and the next one. `unchecked_from` gets a folder."""
+    logs = [old for folder in disk.list("") if "@" in folder and (old := _old(disk, folder[:-1], unchecked_from))]
+    if not logs:
+        return
+    choice, number = divmod(choice, len(logs))
+    choice, index = divmod(choice, len(logs[number]))
+    (path, position, data), offset, between_gaps = logs[number][index]
+    choice, shape = divmod(choice, 6)
+    if shape < 4:
+        # Nothing shows a wrong offset inside a gap of a compacted log, or an epoch that is that of the next batch.
+        hidden = {15, *(range(4, 8) if between_gaps else ())}
+        places = [at for at in range(len(data) if shape < 2 else 17) if at not in hidden]
+        choice, at = divmod(choice, len(places))
+        disk.spoil(path, position + places[at], bytes([data[places[at]] ^ 1 << choice % 8]), offset)
+        return
+    following = [one.data for one, _, _ in logs[number][index + 1 : index + 2] if one.path == path]
+    disk.spoil(path, position, bytes(HEADER_SIZE if shape == 4 else len(b"".join([data, *following]))), offset)
+
+
+def _old(disk: SimDisk, folder: str, unchecked_from: Callable[[str], int]) -> list[tuple[_Stored, int, bool]]:
+    """The batches that no start scans, also after a power cut. Each has its offset, and whether it may have a gap beside it."""
+    found = []
+    with disk.without_faults():
+        names, path = disk.list(folder), f"{folder}/{FILE}"
+        now = Checkpoint.decode(_content(disk, path)) if FILE in names else None
+        durable = Checkpoint.decode(disk.durable_read(path, 0, 1 << 16))
+        if now is None or durable is None or any(name.endswith(SWAP) for name in names):
+            return []
+        end = min(now.recovery_point, durable.recovery_point, unchecked_from(folder))
+        for base in offsets_of(names, LOG):
+            path = file_name(folder, base, LOG)
+            data = _content(disk, path)
+            stored = list(_whole(data)) if disk.durable_read(path, 0, 1) else []
+            dense = sum(batch.last_offset_delta + 1 for batch in stored) == (
+                stored[-1].next_offset - base if stored else 0
+            )
+            found += [
+                (_Stored(path, batch.position, data[batch.position :][: batch.size]), batch.base_offset, not dense)
+                for batch in stored
+                if now.start_offset <= batch.base_offset and batch.next_offset <= end
+            ]
+    return found

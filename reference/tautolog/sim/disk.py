@@ -23,7 +23,7 @@ import errno
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from hashlib import sha256
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.messages._base import Buffer
@@ -101,6 +101,35 @@ class Sync:
         self._disk.tell("sync-end", self._folder)
 
 
+class Spoiled(NamedTuple):
+    """Bytes of a segment that were changed. The first of them belongs to the batch at `offset`."""
+
+    file: File
+    position: int
+    original: bytes
+    offset: int
+
+    @property
+    def path(self) -> str:
+        """The path of the file."""
+        return path_of(self.file)
+
+    @property
+    def unrepaired(self) -> bool:
+        """Whether the file exists, and has other bytes now or after a power cut."""
+        part = slice(self.position, self.position + len(self.original))
+        return self.file.folder is not None and not self.file.content[part] == self.file.durable[part] == self.original
+
+    def up_to(self, length: int) -> Spoiled:
+        """The part that a truncation of the file leaves."""
+        return self._replace(original=self.original[: max(length - self.position, 0)])
+
+    def undo(self) -> None:
+        """Put the original bytes back, as an operator with a backup does."""
+        part = slice(self.position, self.position + len(self.original))
+        self.file.content[part] = self.file.durable[part] = self.original
+
+
 class SimDisk:
     """One machine's disk. `capacity` is in bytes; None means no limit. It can be changed at any time, and so can the faults.
 
@@ -111,8 +140,12 @@ class SimDisk:
     def __init__(self, chance: RandomNumbers | None = None, *, capacity: int | None = None) -> None:
         self.number = 1
         """The first disk of the machine is 1. `wipe` replaces it by the next one."""
-        self.damaged = False
-        """Whether this disk was told to return wrong bytes: by `rot`, `rot_reads` or `misdirect`."""
+        self.damaged_anywhere = False
+        """Whether it was told to return wrong bytes that a broker may not notice. Then no check can rely on its logs."""
+        self.lost_records = False
+        """Whether `rot` has changed stored bytes, so that a start may cut off records that were durable."""
+        self._damaged = False
+        self._spoiled: list[Spoiled] = []
         self.observers: list[Callable[[Event, str], None]] = []
         """They get each event with its path, in the middle of a step. So they may only schedule a fault, not inject it."""
         self._chance: RandomNumbers = _LoseEverything() if chance is None else chance
@@ -156,6 +189,9 @@ class SimDisk:
 
     def read(self, path: str, position: int, length: int) -> Buffer:
         """Up to `length` bytes from `position`; shorter only at the end of the file."""
+        if self._checking and self._spoiled:
+            file = self._file(path)
+            return self._intact(file, file.content, position, length)
         if self._checking or (self.storage is None and not self.system.faults):
             return bytes(self._file(path).content[position : position + length])
         data = (self.storage or self.open()).read(path, position, length)
@@ -181,6 +217,8 @@ class SimDisk:
         if self.system.changes != before:
             if self.checks:
                 self.checks.wrote(path)
+            cut = self._find(path)
+            self._spoiled = [one.up_to(length) if one.file is cut else one for one in self._spoiled]
             self.tell("truncate", path)
 
     def replace(self, path: str, data: Buffer) -> None:
@@ -307,10 +345,35 @@ class SimDisk:
         """Let `times` calls fail on paths that match the shell pattern `pattern`. The first `after` calls still succeed."""
         self.system.faults.append(DiskFault(operation, pattern, after, times, errno.ENOSPC if full else errno.EIO))
 
-    def rot(self, path: str, position: int, mask: int = 1) -> None:
+    @property
+    def damaged(self) -> bool:
+        """Whether this disk was told to return wrong bytes: by `rot`, `rot_reads` or `misdirect`, or by a `spoil` that is unrepaired."""
+        return self._damaged or any(one.unrepaired for one in self._spoiled)
+
+    @property
+    def unrepaired(self) -> list[Spoiled]:
+        """The bytes that `spoil` has changed, and that are still wrong."""
+        return [one for one in self._spoiled if one.unrepaired]
+
+    def spoil(self, path: str, position: int, data: bytes, offset: int) -> None:
+        """Change durable bytes of the batch at `offset`. Checks still read the original ones, so they know what the log should have."""
+        file = self._file(path)
+        self._spoiled.append(Spoiled(file, position, self._intact(file, file.durable, position, len(data)), offset))
+        file.content[position : position + len(data)] = file.durable[position : position + len(data)] = data
+
+    def _intact(self, file: File, content: bytearray, position: int, length: int) -> bytes:
+        data = content[position : position + length]
+        for one in self._spoiled:
+            first, end = max(one.position, position), min(one.position + len(one.original), position + len(data))
+            if one.file is file and first < end:
+                data[first - position : end - position] = one.original[first - one.position : end - one.position]
+        return bytes(data)
+
+    def rot(self, path: str, position: int, mask: int = 1, *, repairable: bool = False) -> None:
         """Change one stored byte."""
         file = self._file(path)
-        self.damaged = True
+        self._damaged = self.lost_records = True
+        self.damaged_anywhere |= not repairable
         file.content[position] ^= mask
         if position < len(file.durable):
             file.durable[position] ^= mask
@@ -319,12 +382,13 @@ class SimDisk:
         self, pattern: str = "*", *, after: int = 0, times: int = 1, where: Callable[[bytes], int | None] | None = None
     ) -> None:
         """Flip one bit in the result of reads of matching paths. `where(data)` chooses the byte, or None to spare this read."""
-        self.damaged = True
+        self._damaged = True
+        self.damaged_anywhere |= where is None
         self.system.faults.append(DiskFault("rot", pattern, after, times, where=where))
 
     def misdirect(self, pattern: str = "*", *, after: int = 0, times: int = 1) -> None:
         """Let appends to matching paths land in the wrong place of their file."""
-        self.damaged = True
+        self._damaged = self.damaged_anywhere = True
         self.system.faults.append(DiskFault("misdirect", pattern, after, times))
 
     def heal(self) -> None:
@@ -335,8 +399,9 @@ class SimDisk:
         """Replace the disk by an empty one."""
         self.close()
         self.number += 1
-        self.damaged = False
         self.system.reserved = 0
+        self._damaged = self.damaged_anywhere = self.lost_records = False
+        self._spoiled.clear()
         self.system.mount(Folder())
 
     # for checks: they look at the files themselves, so they do not depend on the storage's memory, and do not change it
@@ -379,7 +444,7 @@ class SimDisk:
     def durable_read(self, path: str, position: int, length: int) -> bytes:
         """The same for a part of one file. It is empty if such a power cut leaves no file at this path."""
         file = self._find(path, durable=True)
-        return b"" if file is None else bytes(file.durable[position : position + length])
+        return b"" if file is None else self._intact(file, file.durable, position, length)
 
     def copy(self, folder: str = "", *, durable: bool = False) -> SimDisk:
         """Return an independent disk without faults, with all files or with those of one top-level folder.

@@ -419,6 +419,14 @@ def _rot(world: World, fault: Fault) -> None:
         at -= size
 
 
+def _rot_old_data(world: World, fault: Fault) -> None:
+    process = world.processes.get(fault.target[0])
+    broker = process.node if isinstance(process, ServerProcess) else None
+    logs = {} if broker is None else {one.log.folder: one.log for one in broker.replicas.partitions.values()}
+    disk = _machine(world, fault).disk
+    damage.spoil_old_batch(disk, fault.amount, lambda folder: logs[folder].unchecked_from if folder in logs else 2**63)
+
+
 def _misdirect(world: World, fault: Fault) -> None:
     machine = _machine(world, fault)
     if not fault.repairable:
@@ -483,6 +491,8 @@ _KINDS: Final = (
     Kind("rename-error", "disk", "the next `amount` renames fail", _failing("rename"), _end_disk_errors, (1, 5)),
     Kind("sync-error", "disk", "the next sync fails, and its data is lost", _failing("sync"), _end_disk_errors, (1, 1)),
     Kind("bit-rot", "disk", "one stored bit is flipped, the one that `amount` says", _rot, _nothing, (0, 1 << 40), (0, 0)),
+    Kind("damaged-segment", "disk", "a bit, a header or two batches of old data change; `amount` chooses them", _rot_old_data, _nothing,
+         (0, 1 << 40), (0, 0)),
     Kind("bit-rot-on-read", "disk", "`amount` reads of logs have one bit flipped", _rot_reads, _end_disk_errors, (1, 5)),
     Kind("misdirected-write", "disk", "`amount` appends to logs land in the wrong place", _misdirect, _end_disk_errors, (1, 3)),
 )  # fmt: skip

@@ -96,7 +96,7 @@ class Checksums(Rule):
     def _append(
         self, replica: Replica, append: Callable[..., None], data: Buffer, batches: list[Batch], now: Instant
     ) -> None:
-        for batch in batches if self.observer.damaged else ():
+        for batch in batches if any(node.disk.damaged for node in self.observer.nodes.values()) else ():
             if not check(data, batch.position, batch):
                 replica.fail(f"the damaged batch at offset {batch.base_offset} is copied", Guarantee.REPLICAS_AGREE)
         append(data, batches, now)

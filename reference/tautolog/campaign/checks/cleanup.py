@@ -128,13 +128,32 @@ class Compaction(Rule):
         content = b"".join(entry.data for entry in written)
         if not any(replica.disk.durable_read(path, 0, new.size) == content for path in paths):
             replica.fail(f"{new.log_path} replaces segments before it is durable", Guarantee.DURABLE)
-        if not any(config.compacts for config in replica.configs):
+        merges = replica.log.repairing
+        if not merges and not any(config.compacts for config in replica.configs):
             replica.fail("the cleaner changes a log whose cleanup.policy has no compact", Guarantee.COMPACTION)
         first, last = replica.index(max(new.base_offset, replica.start)), replica.index(end)
         after = [entry for entry in written if entry.end > replica.start]
-        _Rewrite(replica, replica.entries[first:last], after, self._began_ms[replica]).check()
+        if not merges:
+            _Rewrite(replica, replica.entries[first:last], after, self._began_ms[replica]).check()
         replica.committed.compacted = True
+        values = _values(replica) if merges else {}
         replica.replace([*replica.entries[:first], *after, *replica.entries[max(first, last) :]])
+        if merges and (changed := sorted(values.items() ^ _values(replica).items())):
+            replica.fail(f"a repair changes the value of the key {changed[0][0][:60]!r}", Guarantee.COMPACTION)
+
+
+def _values(replica: Replica) -> dict[bytes, int]:
+    """The offset of the value of each key, for a consumer that reads this replica and then the committed records after it."""
+    offsets: dict[bytes, int] = {}
+    stable = replica.stable_offset(replica.high_watermark)
+    for log, start, end in ((replica, replica.start, stable), (replica.committed, stable, replica.committed.end)):
+        for entry in log.between(start, end):
+            transaction = log.transaction_at.get(entry.base)
+            hidden = transaction is not None and (transaction.marker is None or transaction.aborted)
+            for record in () if hidden or entry.batch.is_control else entry.records:
+                if record.key is not None and record.offset >= start:
+                    offsets[bytes(record.key)] = -1 if record.value is None else record.offset
+    return {key: offset for key, offset in offsets.items() if offset >= 0}
 
 
 class _Rewrite:
@@ -282,7 +301,7 @@ class Recovery(Rule):
         """The log has all durable batches of the last process."""
         key = replica.node.node_id, replica.node.disk_number, replica.log.folder
         last, self._last[key] = self._last.get(key), replica
-        if last is None or last.closed:
+        if last is None or last.closed or replica.disk.lost_records:
             return
         for entry in last.between(last.start, last.durable_end):
             own = replica.at(entry.end - 1)

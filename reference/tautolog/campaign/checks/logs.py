@@ -141,7 +141,7 @@ class LogCopy(Entries):
 
     def read(self, segment: Segment) -> list[Entry]:
         """Read the file of a segment."""
-        if self.disk.damaged:
+        if self.disk.damaged_anywhere:
             return []
         with self.disk.without_faults():
             found = scan(self.disk, segment.log_path, 0, segment.size, verify=False)
@@ -166,7 +166,7 @@ class LogCopy(Entries):
 
     def is_durable(self, end_offset: int) -> bool:
         """Whether each power cut leaves the batches below an offset. It asks the disk, and not the broker."""
-        if end_offset > self.durable_end and not self.disk.damaged:
+        if end_offset > self.durable_end and not self.disk.damaged_anywhere:
             for entry in self.between(self.durable_end, end_offset):
                 if self.disk.durable_read(entry.path, entry.position, len(entry.data)) != entry.data:
                     return False

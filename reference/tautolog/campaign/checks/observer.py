@@ -277,7 +277,7 @@ class Rule:
     requests: tuple[type[Message], ...] = ()
     """The requests for `received`, `handled` and `answered`."""
     reads_logs = True
-    """Whether the rule relies on stored bytes. After a disk has damaged some, the copies of the logs say nothing any more."""
+    """Whether the rule relies on stored bytes. After damage that is not `repairable`, the copies of the logs say nothing any more."""
 
     def __init__(self, observer: Observer) -> None:
         self.observer = observer
@@ -372,7 +372,7 @@ class Observer(Check):
             self.latest_wall_ms = now.wall_ms
         elif now.wall_ms < self.latest_wall_ms - 1:
             self.clocks_differ = True
-        if node.disk.damaged:
+        if node.disk.damaged_anywhere:
             self._forget_logs()
 
     def _forget_logs(self) -> None:
@@ -404,7 +404,7 @@ class Observer(Check):
         alive = [broker for broker, _ in running]
         for node in self.nodes.values():
             node.ended = node.broker not in alive
-            if node.disk.damaged:
+            if node.disk.damaged_anywhere:
                 self._forget_logs()
         for node in self.nodes.values():
             for rule in () if node.ended else self.hooks["look"]:

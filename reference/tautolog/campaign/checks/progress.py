@@ -133,6 +133,10 @@ class Progress(Rule):
             return
         clock.looked_ms = clock.working_ms
         full = node.disk.capacity is not None
+        # A coordinator, a follower or the cleaner may wait for a repair, on this node or on another one.
+        clock.disturbed |= any(
+            one.disk.unrepaired or one.broker.repairs.unrepaired for one in self.observer.nodes.values()
+        )
         if full or clock.disturbed or (clock.syncs and node.now_ms - clock.syncs[0][1] > _SLOW_SYNC_MS):
             clock.disturbed, clock.due = False, {}
         self._check_requests(node)

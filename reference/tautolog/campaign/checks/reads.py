@@ -10,6 +10,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, TypeAlias
 
 import attrs
@@ -29,7 +30,7 @@ from tautolog.core.messages.offset_for_leader_epoch import OffsetForLeaderEpochR
 from tautolog.core.messages.share_fetch import ShareFetchRequest, ShareFetchResponse
 from tautolog.core.node import CONTROLLERS
 from tautolog.core.partition.partition import Partition
-from tautolog.core.records.batch import batches, parse
+from tautolog.core.records.batch import Batch, batches, check, parse
 from tautolog.core.steps import finish
 from tautolog.sim.guarantees import Guarantee
 
@@ -231,8 +232,18 @@ def _check_offsets(replica: Replica, wanted: FetchPartition, data: PartitionData
         replica.fail(f"{text}, but they are {replica.start}, {highest}, {replica.high_watermark}", Guarantee.READS)
 
 
+def _is_intact(records: bytes, batch: Batch) -> bool:
+    return check(records, batch.position, batch)
+
+
 def _check_records(replica: Replica, offset: int, data: PartitionData, *, committed: bool) -> None:
     records, position = bytes(data.records or b""), 0
+    if (
+        replica.disk.damaged
+        and offset >= replica.log.unchecked_from
+        and not all(map(partial(_is_intact, records), batches(records)))
+    ):
+        return  # a read of recent data is not checked, and the consumer notices the wrong checksum
     sent: list[Entry] = []
     for entry in replica.between(offset, data.last_stable_offset if committed else data.high_watermark):
         if not records.startswith(entry.data, position):
@@ -337,7 +348,8 @@ class Lookups(Rule):
         for topic in answer.topics:
             for part in topic.partitions:
                 replica = node.replica(topic.name, part.partition_index)
-                if replica is not None and not part.error_code:
+                # a search checks only the batch that it finds
+                if replica is not None and not part.error_code and not replica.disk.damaged:
                     committed = body.isolation_level == _READ_COMMITTED
                     _check_listed(replica, wanted[topic.name, part.partition_index], part, committed=committed)
 

@@ -22,7 +22,7 @@ from tautolog.campaign.applications import (
     SharedState,
 )
 from tautolog.campaign.participants import Make, Participants
-from tautolog.campaign.swarm import settings
+from tautolog.campaign.swarm import repairs, settings
 from tautolog.campaign.swarm.faults import draw_bad_disks, draw_faults, draw_new_disks
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.housekeeping import EXPIRING, FillingApplication, MovingApplication, TailingApplication
@@ -123,6 +123,7 @@ class Swarm(Participants):
                 self.world.choices.stream("faults/new-disks"), self.mix, brokers, after_ms=after_ms
             )
         faults += draw_bad_disks(self.world.choices.stream("faults/disks"), self.mix, brokers, after_ms=after_ms)
+        faults += repairs.draw_damage(self.world.choices.stream("faults/damage"), self.mix, brokers, after_ms=after_ms)
         return sorted(faults, key=lambda one: one.at_ms)
 
     def populate(self) -> None:

@@ -3,7 +3,7 @@
 1. The faults end, except the lasting ones. The rest of the cluster must take writes and finish its work, as in the liveness mode of
    TigerBeetle's simulator. Replication throttles are removed, because a replica may never catch up under one.
    Cordons are removed, because an internal topic may need each broker.
-2. The brokers return. Dead clients stay dead, so only timeouts can end their sessions and transactions. The controller
+2. The brokers return, and repair their damaged logs. Dead clients stay dead, so only timeouts can end their sessions and transactions. The controller
    moves the partitions that it has placed without a broker. Each broker votes, also with a new disk, unless an operator has removed it.
 3. The clients end without a word, and all brokers start again. So each state is loaded from a disk. With the feature
    `new-disks`, more disks are then replaced in turn.
@@ -26,6 +26,7 @@ from tautolog.campaign.applications import (
 )
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.faults import Nemesis
+from tautolog.campaign.swarm import repairs
 from tautolog.campaign.swarm.clients import GROUPS, Swarm
 from tautolog.campaign.swarm.features import Feature
 from tautolog.campaign.swarm.tolerance import has_vote
@@ -97,7 +98,7 @@ class SwarmEnding(Ending):
         self._prober = self._start("last-producer", Producer, _Prober, **timeouts)
         self._admin = self._start("last-admin", Admin, Application, **timeouts)
         self._stream = self.world.choices.stream("workload/ending")
-        self._ask_again_ns = 0
+        self._ask_again_ns = self._restore_ns = 0
 
     def _start(
         self, name: str, kind: Callable[..., Any], application: Callable[..., Any], **options: Any
@@ -130,6 +131,8 @@ class SwarmEnding(Ending):
 
         def waiting() -> list[str]:
             self._remove_obstacles()
+            if Feature.DAMAGE in self._mix and self.world.now_ns > self._restore_ns:
+                repairs.restore_lost([one for one in self.participants.brokers if one.name not in self._gone])
             return next(filter(None, (condition() for condition in conditions)), [])
 
         if not self._wait(waiting):
@@ -150,6 +153,7 @@ class SwarmEnding(Ending):
 
     def _finish_work(self) -> None:
         self.shared.quiet = True
+        self._restore_ns = self.world.now_ns + 4 * self._mix.timeout_ms * MILLISECOND  # until the replicas are in sync
         self.nemesis.heal(lasting=True)
         self._gone = set(self.nemesis.gone)
         for name in sorted(self._gone):
@@ -162,6 +166,7 @@ class SwarmEnding(Ending):
                 self._clients_finish()
         self.nemesis.heal()
         self._gone = set()
+        self._until(partial(repairs.unrepaired, self.participants.brokers))
         self._clients_finish()
         self._until(self._without_vote)
         if Feature.SPREADING in self._mix:  # sometimes the brokers start again in the middle of the moves

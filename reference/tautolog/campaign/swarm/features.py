@@ -40,6 +40,8 @@ class Feature(StrEnum):
     REASSIGNMENT = "reassignment"
     SPREADING = "spreading"
     """Topics are created while a broker is away, the controller moves their replicas back, and brokers are cordoned."""
+    DAMAGE = "damage"
+    """Old batches change on the disks, and the brokers check their logs in the background."""
     ADMIN = "admin"
     """Operators send admin requests."""
     LOGINS = "logins"
@@ -81,6 +83,7 @@ _PER_MILLION: Final = {
     Feature.RETENTION: 350_000,
     Feature.REASSIGNMENT: 250_000,
     Feature.SPREADING: 200_000,
+    Feature.DAMAGE: 350_000,
     Feature.ADMIN: 400_000,
     Feature.LOGINS: 150_000,
     Feature.QUOTAS: 80_000,

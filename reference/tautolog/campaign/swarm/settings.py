@@ -17,6 +17,7 @@ from tautolog.campaign.swarm.operators import logins
 from tautolog.core import api
 from tautolog.core.metadata import displaced
 from tautolog.core.partition.fetches import BY_RACK
+from tautolog.core.repair import scrubber
 from tautolog.core.share.states import RETRY_MS
 from tautolog.sim.choices import Choices
 
@@ -67,6 +68,13 @@ def broker_settings(choices: Choices, mix: Mix) -> dict[str, str]:
         values["leader.imbalance.check.interval.seconds"] = [1]
         values[displaced.RATE] = [10_485_760, 2000, 300]
         values[displaced.MAX_MOVES] = [4, 1]
+    if Feature.DAMAGE in mix:
+        timeout = mix.pause_ms
+        values[scrubber.RATE] = [1 << 30, 1 << 30, 4 << 20]
+        values[scrubber.INTERVAL] = [4 * timeout, 2 * timeout]
+        # only data below a recovery point, and outside the active segment of a running broker, is old
+        values["log.flush.offset.checkpoint.interval.ms"] = [timeout]
+        values["log.roll.ms"] = [timeout, timeout // 2]
     if Feature.RACKS in mix:
         values["replica.selector.class"] = [BY_RACK]
     if Feature.LOGINS in mix:

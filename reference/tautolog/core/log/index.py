@@ -84,10 +84,6 @@ class OffsetIndex:
         part = slice(bisect_left(self._offsets, start), bisect_left(self._offsets, end))
         return list(zip(self._offsets[part], self._positions[part], strict=True))
 
-    def same_as(self, other: OffsetIndex) -> bool:
-        """Whether both have the same entries."""
-        return self._offsets == other._offsets and self._positions == other._positions
-
     def cut(self, position: int) -> int:
         """Remove the entries at or after `position` in the log file. Return the number of remaining entries."""
         keep = bisect_left(self._positions, position)
@@ -152,10 +148,6 @@ class TimeIndex:
         entry, places = partial(_TIME.unpack_from, self._raw), range(0, len(self._raw), TIME_ENTRY)
         first, last = (bisect_left(places, offset, key=lambda at: entry(at)[1]) for offset in (start, end))
         return list(map(entry, places[first:last]))
-
-    def same_as(self, other: TimeIndex) -> bool:
-        """Whether both have the same entries."""
-        return self._raw == other._raw
 
     def append(self, timestamp: int, relative_offset: int) -> None:
         """Add the largest timestamp so far, if it is larger than the last entry."""

@@ -77,6 +77,7 @@ class Segment:
         "folder",
         "index",
         "interval",
+        "lacks_entries",
         "log_path",
         "modified_ms",
         "rebuilds",
@@ -103,6 +104,8 @@ class Segment:
         self.rebuilds = 0
         """How often the indexes of the complete segment were built again. `rebuilt` then saves them (`reindexing`)."""
         self.rebuilt: Callable[[Segment], None] | None = None
+        self.lacks_entries = False
+        """Whether the indexes were built while damage hid some batches."""
         self._indexed = self._times_checked = True
         self._loaded = True
         self._used = True  # whether the indexes were needed since the last `unload_if_unused`
@@ -233,7 +236,7 @@ class Segment:
 
     def skip_to(self, position: int, largest: tuple[int, int]) -> None:
         """Continue behind damaged bytes, which get no index entries."""
-        self.size = position
+        self.size, self.lacks_entries = position, True
         self._max_timestamp, self._max_offset = largest
 
     def restart(self, keep: tuple[int, int] = (0, 0)) -> None:
@@ -330,13 +333,9 @@ class Segment:
         """Build the indexes from the batches. Raises `StorageError` if the batches cannot be read."""
         finish(self.rebuilding(why))
 
-    def rebuilding(self, why: str | None) -> Work:
-        """`rebuild` in slices. Without a reason, it reports nothing, and changes only indexes that are wrong.
-
-        The new indexes grow in a second object, because other steps use this one meanwhile.
-        """
-        if why is not None:
-            self._report("warning" if why == "damaged" else "info", f"{self.log_path}: index {why}, built again")
+    def rebuilding(self, why: str) -> Work:
+        """`rebuild` in slices. The new indexes grow in a second object, because other steps use this one meanwhile."""
+        self._report("warning" if why == "damaged" else "info", f"{self.log_path}: index {why}, built again")
         new = Segment(self._storage, self._report, self.folder, self.base_offset, interval=self.interval, now_ms=0)
         damage, lowest = None, self.base_offset
         try:
@@ -351,8 +350,6 @@ class Segment:
             damage = StorageError(f"{self.log_path} is damaged at position {new.size}: {error}")
             if self._loaded:  # the old entries still find the batches behind the damage
                 raise damage from None
-        if why is None and self._loaded and self._has_the_entries_of(new):
-            return
         self._files_in_doubt, self._has_files = True, False
         for suffix in (INDEX, TIMEINDEX):
             self._storage.remove(self.path(suffix))
@@ -360,6 +357,7 @@ class Segment:
         self.index, self.times, self._last_indexed = new.index, new.times, new._last_indexed
         self._max_timestamp, self._max_offset = new.largest
         self._loaded = self._times_checked = True
+        self.lacks_entries = damage is not None
         if damage is not None:
             raise damage
         if self.complete:
@@ -367,11 +365,6 @@ class Segment:
             self.rebuilds += 1
             if self.rebuilt is not None:
                 self.rebuilt(self)
-
-    def _has_the_entries_of(self, new: Segment) -> bool:
-        if self.complete:
-            new.finish()
-        return self.index.same_as(new.index) and self.times.same_as(new.times) and self.largest == new.largest
 
     def _read(self, suffix: str, length: int) -> Buffer | None:
         path = self.path(suffix)

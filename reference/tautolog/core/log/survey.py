@@ -74,9 +74,22 @@ def surveying(integrity: Integrity, offset: int, max_bytes: int) -> Steps[Survey
     if not any(damage.segment is segment for damage in integrity.damages):
         end = MAX_RELATIVE_OFFSET if ended else place.offset - segment.base_offset
         if not index_is_right or not _indexes_agree(segment, seen, first.offset - segment.base_offset, end):
-            yield from segment.rebuilding("damaged")
+            yield from _rebuilding(integrity, segment, "damaged")
+        elif segment.lacks_entries:
+            yield from _rebuilding(integrity, segment, "incomplete")
     next_offset = integrity.end_of(segment) if ended and segment.complete else place.offset
     return Surveyed(max(next_offset, offset + 1), place.position - first.position, len(seen))
+
+
+def _rebuilding(integrity: Integrity, segment: Segment, why: str) -> Steps[None]:
+    """Indexes must not be built from damaged headers, so the whole segment is checked first."""
+    try:
+        for _, batch, _ in integrity.walk(segment, Place(0, segment.base_offset), piece=_PIECE):
+            yield check_cost(batch.size)
+    except DamagedData as error:
+        integrity.suspect(error.place.offset)
+    else:
+        yield from segment.rebuilding(why)
 
 
 def _beginning(integrity: Integrity, segment: Segment, offset: int) -> Steps[tuple[Place, bool]]:
@@ -180,6 +193,8 @@ def _continues(integrity: Integrity, segment: Segment, start: Place, stated: Bat
 def _indexes_agree(segment: Segment, seen: dict[int, tuple[int, int]], start: int, end: int) -> bool:
     """Compare the entries for the relative offsets from `start` to `end` with the position and the timestamp of each batch."""
     unknown = -1, -1
+    if max((timestamp for _, timestamp in seen.values()), default=-1) > segment.largest[0]:
+        return False
     return all(
         seen.get(offset, unknown)[0] == position for offset, position in segment.index.between(start, end)
     ) and all(seen.get(offset, unknown)[1] == timestamp for timestamp, offset in segment.times.between(start, end))

@@ -222,16 +222,9 @@ class Repairs:
             raise obstacle or NoCopy("has a copy, but the disk does not keep it")
 
     def _confirming(self, case: _Case, damage: Damage, size: int) -> Repairing[None]:
-        log, segment = case.log, damage.segment
         if size:
             yield WAIT
-        yield from surveying(log.integrity, damage.start.offset, size + 1)
-        if not any(known.segment is segment for known in log.integrity.damages):
-            self._report(case)
-            try:
-                yield from segment.rebuilding(None)  # the indexes may have been built from the damaged bytes
-            except StorageError:  # there may be more damage in this segment
-                yield from surveying(log.integrity, segment.base_offset, segment.size)
+        yield from surveying(case.log.integrity, damage.start.offset, size + 1)
 
     # for the operator
 

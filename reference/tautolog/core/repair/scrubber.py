@@ -61,7 +61,7 @@ class Scrubber:
     def start(self) -> None:
         """Set the timers."""
         self._next_period()
-        self._runtime.after(self._config.get_int("log.initial.task.delay.ms"), self._look)
+        self._runtime.after(min(map(self._config.get_int, ("log.initial.task.delay.ms", INTERVAL))), self._look)
 
     def _next_period(self) -> None:
         self._runtime.after(PERIOD_MS, self._next_period)
