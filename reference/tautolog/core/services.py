@@ -141,7 +141,7 @@ class Services(Runtime):
             opening=lambda: self.replicas.opening,
         )
         self.replicas = Replicas(self, self.metadata, config, self.channel, node_id=node_id)
-        self.repairs = Repairs(self, self.metadata, self.replicas.partitions, self.replicas.watch)
+        self.repairs = Repairs(self, self.metadata, config, self.replicas.partitions, self.replicas.watch)
         self.scrubber = Scrubber(self, self.metadata, config, self.replicas, self.quorum)
         self.disk = DiskState(self, self.quorum, self.lifecycle, self.replicas)
         self.quotas = Quotas(self, self.metadata, config)

@@ -8,11 +8,10 @@ The prediction is about this directory alone. In a cluster, the node then copies
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from enum import StrEnum
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import attrs
 
@@ -23,6 +22,7 @@ from tautolog.core.log.config import LogConfig
 from tautolog.core.log.log import Log
 from tautolog.core.log.scan import PIECE, scan
 from tautolog.core.log.segment import LOG, file_name, offsets_of
+from tautolog.core.log.survey import BATCH_START
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import METADATA_FOLDER, Report
@@ -38,9 +38,6 @@ from tautolog.core.steps import finish
 from tautolog.net.clock import SystemChance
 from tautolog.net.overlay import Overlay
 
-_HEADER: Final = re.compile(rb"\x00.{7}[\x00-\x07].{7}\x02.{4}\x00", re.DOTALL)
-"""Bytes that may begin a batch: a base offset, a length below 128 MB, an epoch, the magic byte, a checksum, attributes."""
-
 
 class Kind(StrEnum):
     """The consequence of a finding."""
@@ -50,7 +47,7 @@ class Kind(StrEnum):
     LOST = "lost"
     """Records are missing, or the start removes them."""
     CORRUPT = "corrupt"
-    """The start keeps damaged data, and its readers get errors."""
+    """The start keeps damaged data. Its readers get errors until another replica has repaired it."""
     RECOVERY = "recovery"
     """The broker writes this line to its log when it recovers the files."""
 
@@ -220,5 +217,5 @@ def _intact(storage: Storage, path: str, position: int) -> Iterator[tuple[int, B
                 position = at + batch.size
                 yield at, batch
         except RecordsError:
-            found = _HEADER.search(storage.read(path, position + 1, PIECE + HEADER_SIZE))
+            found = BATCH_START.search(storage.read(path, position + 1, PIECE + HEADER_SIZE))
             position += PIECE if found is None else 1 + found.start()

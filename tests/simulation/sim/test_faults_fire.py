@@ -420,6 +420,18 @@ def test_checksum_detects_bit_rot(lab):
     assert any(isinstance(event, Trouble) and "checksum" in event.text for event in lab.troubles)
 
 
+@covers("damaged-segment")
+def test_old_batch_changes_and_is_not_served(lab):
+    lab.sent(lab.producer(), b"." * 4000)
+    lab.fault("stop", BROKER, for_ms=100)
+    lab.run(3000)
+    lab.fault("damaged-segment", BROKER, amount=600)
+    lab.run(10)
+    assert len(lab.broker.disk.unrepaired) == 1
+    assert check_that_no_damaged_batch_is_read(lab, [b"." * 4000]) == []
+    assert [problem.kind for problem in lab.broker.node.problems.now()] == ["damaged-segment"]
+
+
 @covers("bit-rot-on-read")
 def test_temporary_bit_rot_is_detected_and_read_again(lab):
     producer = lab.producer()

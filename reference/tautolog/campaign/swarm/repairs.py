@@ -49,7 +49,7 @@ def restore_lost(brokers: Sequence[ServerProcess]) -> None:
             one.node_id in partition.isr and one.log.start_offset <= partition.log.start_offset < one.log.end_offset
             for one in intact
         )
-        if not has_copy or any("has removed the marker" in problem.text for problem in process.node.problems.now()):
+        if not has_copy:
             spoiled.undo()
 
 

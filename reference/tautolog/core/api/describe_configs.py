@@ -15,7 +15,6 @@ from tautolog.core import problems
 from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.definitions import Definition, Resource, Source
 from tautolog.core.configs.effective import Synonym
-from tautolog.core.configs.throttles import RATES
 from tautolog.core.controller import config_changes
 from tautolog.core.controller.creation import Refusal
 from tautolog.core.errors import ErrorCode
@@ -29,11 +28,19 @@ from tautolog.core.messages.describe_configs import (
 )
 from tautolog.core.metadata import displaced, names
 from tautolog.core.node import Peer, Request
-from tautolog.core.repair import scrubber
+from tautolog.core.repair import repairs, scrubber
 from tautolog.core.services import Services
 
 _Result = DescribeConfigsResourceResult
-_LISTED_WHILE_SET = *RATES, scrubber.RATE, scrubber.INTERVAL, displaced.ENABLE, displaced.RATE, displaced.MAX_MOVES
+_LISTED_WHILE_SET = (
+    *RATES,
+    repairs.DISCARD,
+    scrubber.RATE,
+    scrubber.INTERVAL,
+    displaced.ENABLE,
+    displaced.RATE,
+    displaced.MAX_MOVES,
+)
 _OPEN_TO_ALL = "allow.everyone.if.no.acl.found"
 """`tautolog tenant add` must know it, because tenants are separate only if it is false."""
 

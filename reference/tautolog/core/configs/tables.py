@@ -412,6 +412,7 @@ auto.replica.rebalance.enable|works|boolean|true||medium|cluster|internal
 auto.replica.rebalance.rate|works|long|10485760|1..|medium|cluster|internal
 auto.replica.rebalance.max.moves|works|int|4|1..1000|low|cluster|internal
 ssl.key.location|works|string|~||medium|broker|internal
+log.damage.discard|works|list|||low|cluster|internal
 log.scrub.bytes.per.second|works|long|2097152|0..|low|cluster|internal
 log.scrub.interval.ms|works|long|21600000|1..|low|cluster|internal
 allow.anonymous.listeners|works|list|||medium|static|internal

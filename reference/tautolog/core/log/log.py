@@ -612,10 +612,11 @@ class Log:
         self.epochs.truncate_from_end(end)
         self.high_watermark = min(self.high_watermark, end)
         self._cleaned_to = min(self._cleaned_to, end)
-        self.producers = producers
+        before, self.producers = self.producers, producers
         producers.changed |= self._snapshots.newest >= 0  # also if all producers have expired since that snapshot
         if end > planned_end:
             self.producers = finish(replay_producers(self._storage, self.folder, self._segments, end, self._written))
+        self.producers.keep_uncommitted_ends(before, end)
 
     def _scanning_from(self, base: int, states: Callable[[], ProducerStates]) -> Checkpoint:
         """Return a checkpoint that needs no segment below `base`, and save the `states` of the producers there (KIP-360).

@@ -237,6 +237,10 @@ class ProducerStates:
         stable = min(high_watermark, self._ended[0][1]) if self._ended else high_watermark
         return min(stable, next(iter(self._open.values()))) if self._open else stable
 
+    def keep_uncommitted_ends(self, before: ProducerStates, end_offset: int) -> None:
+        """These states replace `before` after a truncation. A snapshot does not say which of its markers may be uncommitted."""
+        self._ended = deque(ended for ended in before._ended if ended[0] < end_offset)
+
     def aborted_between(self, start_offset: int, end_offset: int) -> list[Aborted]:
         """Return the aborted transactions with records in a part of the log."""
         return self._index.between(start_offset, end_offset)

@@ -12,43 +12,38 @@ Each segment is replaced in the cleaner's way, so each state in between is a val
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from tautolog.core.log.compaction import CLEANED, WAIT, Stopped
-from tautolog.core.log.integrity import Damage, Place
+from tautolog.core.log.integrity import Damage
 from tautolog.core.log.log import Log
 from tautolog.core.log.rewriting import cleaned_batch
-from tautolog.core.log.segment import Segment
-from tautolog.core.log.survey import check_cost
 from tautolog.core.messages._base import Buffer
 from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import HEADER_SIZE, MAX_TIMESTAMP, NO_PRODUCER_ID, NO_SEQUENCE, Batch, parse
+from tautolog.core.records.batch import HEADER_SIZE, MAX_TIMESTAMP, Batch, parse
 from tautolog.core.records.codecs import Codec, packing, unpacked
 from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Span, seal, spans
-from tautolog.core.records.timestamps import mend
+from tautolog.core.records.record import Span, spans
 from tautolog.core.repair.copies import Copy, NoCopy, Repairing, Source
+from tautolog.core.repair.replacing import Replacement
 from tautolog.core.runtime import Runtime
 from tautolog.core.steps import SPAN, Steps, bytes_cost
 
 MOST_BYTES: Final = 128 << 20
 """The copies for one segment are held in memory."""
-_PIECE: Final = 1 << 18
 _CATCH_UP: Final = 10, 200
 """How often and how many milliseconds to wait for a follower to learn the high watermark."""
 
 
 class Merge:
-    """One attempt for the first damaged segment of `log`. It calls `swapped` right after each of its own changes of the segments."""
+    """One attempt for the first damaged segment of `log`."""
 
-    def __init__(self, runtime: Runtime, log: Log, source: Source, swapped: Callable[[], None]) -> None:
+    def __init__(self, runtime: Runtime, log: Log, source: Source, replacement: Replacement) -> None:
         self._runtime = runtime
         self._log = log
         self._source = source
-        self._swapped = swapped
+        self._replacement = replacement
         self._segment = log.integrity.unrepaired[0].segment
         self._damages = [damage for damage in log.integrity.damages if damage.segment is self._segment]
         self._stable = log.producers.last_stable_offset(log.high_watermark)
@@ -63,20 +58,21 @@ class Merge:
         yield from self._comparing_histories()
         copies = yield from self._copying()
         lacking = self._first_incomplete(copies)
-        if lacking is not None:
-            self._check_removals(lacking, copies)
+        if lacking is not None and not log.integrity.may_have_gaps(lacking.start.offset):
+            raise NoCopy("lacks records at these offsets")
         kept = {copy.batch.base_offset: copy.data for copy in copies}
         if copies and log.integrity.may_have_gaps(self._damages[0].start.offset):
             kept = yield from self._without_deleted(copies)
             if [copy.data for copy in (yield from self._copying())] != [copy.data for copy in copies]:
                 raise NoCopy("has just compacted these offsets")  # and perhaps removed a tombstone before it was read
-        yield from self._closing()
+        yield from self._replacement.closing(segment)
         if lacking is not None:
             for earlier in log.segments[: log.segments.index(segment)]:
                 if log.integrity.end_of(earlier) > log.start_offset:
-                    yield from self._rewriting(earlier, {}, compared_to=segment.base_offset)
+                    yield from self._replacement.rewriting(earlier, {}, partial(self._intersected, segment.base_offset))
         log.clean_again_from(self._damages[0].start.offset)
-        yield from self._rewriting(segment, kept, compared_to=0 if lacking is None else self._damages[-1].start.offset)
+        compared_to = 0 if lacking is None else self._damages[-1].start.offset
+        yield from self._replacement.rewriting(segment, kept, partial(self._intersected, compared_to))
 
     # what the other replica has
 
@@ -128,16 +124,6 @@ class Merge:
             if covered < end - start:
                 return damage
         return None
-
-    def _check_removals(self, lacking: Damage, copies: list[Copy]) -> None:
-        if not self._log.integrity.may_have_gaps(lacking.start.offset):
-            raise NoCopy("lacks records at these offsets")
-        offsets = {copy.batch.base_offset for copy in copies}
-        for damage in self._damages:
-            for aborted in self._log.producers.aborted_between(damage.start.offset, damage.end.offset):
-                # Consumers would get this transaction as aborted, never see its end, and skip the producer's later records.
-                if aborted.last_offset < damage.end.offset and aborted.last_offset not in offsets:
-                    raise NoCopy("has removed the marker of a transaction at these offsets")
 
     def _without_deleted(self, copies: list[Copy]) -> Repairing[dict[int, memoryview]]:
         """Return the copies by their offsets, without the records that this log must not get back."""
@@ -199,81 +185,12 @@ class Merge:
                 return any(at == offset for at, _, _ in _keys(chunk, batch))
         return False
 
-    # writing
+    # what this log keeps
 
-    def _closing(self) -> Repairing[None]:
-        log = self._log
-        if not log.may_replace(self._segment):
-            if not self._segment.complete:
-                log.roll(self._runtime.now)
-            yield from log.checkpointing()
-            yield WAIT
-            if not log.may_replace(self._segment):
-                raise StorageError("the log has no checkpoint behind the damage yet")
-
-    def _rewriting(self, segment: Segment, copies: dict[int, memoryview], *, compared_to: int) -> Repairing[None]:
-        """Replace a segment by one with `copies` in its damaged ranges. Below `compared_to`, it keeps what the other replica has."""
-        log, storage, path = self._log, self._runtime.storage, segment.path(CLEANED)
-        target, out = log.segment_like(segment), bytearray()
-        end_offset, changed = segment.base_offset, segment is self._segment
-
-        def add(data: Buffer) -> int:
-            nonlocal end_offset
-            header = parse(data)
-            cost = mend(data, header)
-            target.note(header, target.size)
-            end_offset = header.next_offset
-            out.extend(data)
-            if len(out) >= _PIECE:
-                storage.append(path, bytes(out))
-                out.clear()
-            return cost + check_cost(header.size)
-
-        storage.remove(path)
-        try:
-            for batch, data in self._merged(segment, copies):
-                rest: Buffer | None = data
-                if log.start_offset <= batch.base_offset < compared_to and not batch.is_control:
-                    rest = yield from self._intersected(batch, data)
-                changed = changed or rest is not data
-                yield check_cost(batch.size) if rest is None else add(rest)
-            if changed:
-                # A scan of the log takes a gap between two segments for lost data.
-                if end_offset < log.integrity.end_of(segment):
-                    add(self._empty_batch(log.integrity.end_of(segment) - 1, target.largest[0]))
-                storage.append(path, bytes(out))
-                for step in log.swapping(segment, target):
-                    self._swapped()
-                    yield step
-                self._swapped()
-            storage.remove(path)
-        except (Exception, Stopped):
-            if log.segments:  # or the folder may belong to another log by now
-                with suppress(StorageError):
-                    storage.remove(path)
-            raise
-
-    def _merged(self, segment: Segment, copies: dict[int, memoryview]) -> Iterator[tuple[Batch, Buffer]]:
-        integrity, place = self._log.integrity, Place(0, segment.base_offset)
-        for damage in [*(known for known in integrity.damages if known.segment is segment), None]:
-            try:
-                for _, batch, chunk in integrity.walk(
-                    segment, place, segment.size if damage is None else damage.start.position
-                ):
-                    place = Place(0, batch.next_offset)
-                    data = memoryview(chunk)[batch.position : batch.position + batch.size]
-                    yield parse(data), data
-            except StorageError:
-                integrity.suspect(place.offset)
-                raise
-            if damage is not None:
-                place = damage.end
-                yield from (
-                    (parse(data), data) for at, data in copies.items() if damage.start.offset <= at < place.offset
-                )
-
-    def _intersected(self, batch: Batch, data: Buffer) -> Repairing[Buffer | None]:
-        """Return a batch of this log without the records that the other replica has removed."""
+    def _intersected(self, below: int, batch: Batch, data: Buffer) -> Repairing[Buffer | None]:
+        """Return a batch of this log without the records `below` an offset that the other replica has removed."""
+        if batch.is_control or not self._log.start_offset <= batch.base_offset < below:
+            return data
         ahead = self._ahead
         while not ahead or ahead[0].batch.next_offset <= batch.base_offset:
             if ahead:
@@ -308,23 +225,6 @@ class Merge:
         if batch.compression:
             rest, _ = yield from packing(rest, parse(rest), memoryview(rest)[HEADER_SIZE:], Codec(batch.compression))
         return rest
-
-    def _empty_batch(self, offset: int, timestamp: int) -> bytearray:
-        out = bytearray(HEADER_SIZE)
-        seal(
-            out,
-            base_offset=offset,
-            leader_epoch=self._log.epochs.epoch_at(offset),
-            attributes=0,
-            last_offset_delta=0,
-            base_timestamp=timestamp,
-            max_timestamp=timestamp,
-            producer_id=NO_PRODUCER_ID,
-            producer_epoch=-1,
-            base_sequence=NO_SEQUENCE,
-            record_count=0,
-        )
-        return out
 
 
 def _keys(chunk: Buffer, batch: Batch) -> list[tuple[int, bytes, bool]]:

@@ -12,8 +12,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.compaction import WAIT, Stopped
 from tautolog.core.log.integrity import Damage, Watch
+from tautolog.core.log.segment import Segment
 from tautolog.core.log.survey import surveying
 from tautolog.core.messages.fetch import FetchRequest, FetchResponse
 from tautolog.core.metadata.publisher import Metadata
@@ -25,6 +27,7 @@ from tautolog.core.repair import copies
 from tautolog.core.repair.copies import NoCopy, Repairing, Source
 from tautolog.core.repair.merging import Merge
 from tautolog.core.repair.overwriting import overwriting
+from tautolog.core.repair.replacing import Replacement
 from tautolog.core.runtime import Runtime
 from tautolog.core.slices import Work
 from tautolog.core.topic_partition import TopicPartition
@@ -35,10 +38,8 @@ REMIND_MS: Final = 600_000
 """The time between two lines in the log about damage that stays."""
 AT_ONCE: Final = 4
 """The attempts that run at the same time, so that one silent replica does not hold up all repairs."""
-ADVICE: Final = (
-    "Start or upgrade the other replicas; the broker then repairs itself. Without a good copy, reset the groups to an offset after "
-    'the damage, or delete the records up to it. Check the disk. See the guide "Repair a damaged log".'
-)
+DISCARD: Final = "log.damage.discard"
+"""The ranges that the operator gives up, as TOPIC-PARTITION:OFFSET. An entry that stays set cannot match later damage elsewhere."""
 
 
 class _Case:
@@ -53,16 +54,23 @@ class _Case:
         self.reported: list[Damage] = []
         self.obstacle = "its repair has begun"
         self.remind_ms = 0
+        self.discarded: Segment | None = None
 
 
 class Repairs:
     """The repairs of `partitions`. `found` and `repaired` count damaged ranges since the start."""
 
     def __init__(
-        self, runtime: Runtime, metadata: Metadata, partitions: Mapping[TopicPartition, Partition], watch: Watch
+        self,
+        runtime: Runtime,
+        metadata: Metadata,
+        config: BrokerConfig,
+        partitions: Mapping[TopicPartition, Partition],
+        watch: Watch,
     ) -> None:
         self._runtime = runtime
         self._metadata = metadata
+        self._config = config
         self._partitions = partitions
         self._suspected: dict[str, None] = {}
         self._cases: dict[str, _Case] = {}
@@ -92,7 +100,7 @@ class Repairs:
             partition, (first, *more) = case.partition, case.log.integrity.unrepaired
             others = f" (and {len(more)} more ranges)" if more else ""
             text = f"has a damaged log: {first}{others}; {case.obstacle}"
-            yield OwnProblem("damaged-segment", text, ADVICE, ((partition.topic, partition.index),))
+            yield OwnProblem("damaged-segment", text, _advice(case), ((partition.topic, partition.index),))
 
     # when an attempt runs
 
@@ -189,6 +197,21 @@ class Repairs:
             if not integrity.unrepaired:
                 return
         case.obstacle = f"there is no good copy: {', '.join(obstacles) or 'the partition has no other replica'}"
+        while integrity.unrepaired and set(self._config.get_list(DISCARD)).issuperset(_names(case)):
+            yield from self._discarding(case)
+
+    def _discarding(self, case: _Case) -> Repairing[None]:
+        segment, replacement = case.log.integrity.unrepaired[0].segment, self._replacement(case)
+        self._report(case)
+        yield from replacement.closing(segment)
+        case.discarded = segment
+        yield from replacement.rewriting(segment, {})
+
+    def _replacement(self, case: _Case) -> Replacement:
+        def swapped() -> None:
+            case.version = case.log.version
+
+        return Replacement(self._runtime, case.log, swapped)
 
     def _others(self, partition: Partition) -> list[int]:
         others = [node_id for node_id in partition.replicas if node_id != partition.node_id]
@@ -213,11 +236,8 @@ class Repairs:
             if obstacle is not None and not source.reachable:
                 raise obstacle
 
-        def swapped() -> None:
-            case.version = log.version
-
         while different and integrity.unrepaired:
-            yield from Merge(self._runtime, log, source, swapped).run()
+            yield from Merge(self._runtime, log, source, self._replacement(case)).run()
         if integrity.unrepaired:
             raise obstacle or NoCopy("has a copy, but the disk does not keep it")
 
@@ -239,6 +259,7 @@ class Repairs:
         for old in case.reported:
             if not any(_overlap(damage, old) for damage in known):
                 deleted = old.end.offset <= case.log.start_offset or old.start.offset >= case.log.end_offset
+                deleted |= old.segment is case.discarded and old.segment not in case.log.segments
                 self.repaired += not deleted
                 result = "damaged records are no longer part of their log" if deleted else "a log is repaired"
                 self._runtime.report("warning", f"{result}: {old}")
@@ -247,9 +268,26 @@ class Repairs:
 
     def _remind(self, case: _Case) -> None:
         now_ms = self._runtime.now.monotonic_ms
-        if case.reported and case.pause_ms > PAUSE_MS[0] and now_ms >= case.remind_ms:
+        if case.log.integrity.unrepaired and case.pause_ms > PAUSE_MS[0] and now_ms >= case.remind_ms:
             case.remind_ms = now_ms + REMIND_MS
-            self._runtime.report("error", f"{case.log.folder} stays damaged, and {case.obstacle}. {ADVICE}")
+            self._runtime.report("error", f"{case.log.folder} stays damaged, and {case.obstacle}. {_advice(case)}")
+
+
+def _names(case: _Case) -> list[str]:
+    """The entries of `DISCARD` for the first damaged segment. Its ranges can only go together."""
+    partition, damages = case.partition, case.log.integrity.unrepaired
+    return [
+        f"{partition.topic}-{partition.index}:{one.start.offset}"
+        for one in damages
+        if one.segment is damages[0].segment
+    ]
+
+
+def _advice(case: _Case) -> str:
+    return (
+        "Check the disk. Start or upgrade the other replicas, and the broker repairs itself. "
+        f"If no good copy can return, give up these records with the broker config {DISCARD}={','.join(_names(case))}"
+    )
 
 
 def _overlap(one: Damage, other: Damage) -> bool:

@@ -63,6 +63,7 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
         ("log.scrub.bytes.per.second", "log.scrub.interval.ms"),
         "unit/core/repair/test_scrubber.py::test_keeps_to_its_rate_and_its_interval",
     ),
+    "log.damage.discard": "unit/core/repair/test_merging.py::test_operator_gives_up_only_the_named_range",
     "log.dirs": "unit/core/api/test_partition_admin.py::test_directory_has_its_configured_name",
     "max.connection.creation.rate": "unit/net/test_client_limits.py::test_refused_connections_do_not_count_for_a_rate",
     **dict.fromkeys(

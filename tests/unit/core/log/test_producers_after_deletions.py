@@ -75,3 +75,15 @@ def test_power_cut_during_a_deletion_reports_no_loss_and_leaves_no_open_transact
         log = tried.reopen()
         assert [text for level, text in tried.reports if level == "error"] == []
         assert log.end_offset < 2 or log.producers.last_stable_offset(log.end_offset) == log.end_offset
+
+
+def test_truncation_keeps_a_transaction_unstable_whose_marker_is_not_committed():
+    tried = TryLog()
+    tried.append(b"v", **PRODUCER, base_sequence=0, transactional=True)
+    tried.append_data(build_end_marker(EndMarker(ControlType.COMMIT, 0), timestamp=1000, **PRODUCER))
+    tried.log.high_watermark = 1
+    tried.log.checkpoint()  # writes a snapshot behind the marker
+    tried.settle()
+    tried.append(b"diverges")
+    tried.truncate(2)
+    assert tried.log.producers.last_stable_offset(1) == 0

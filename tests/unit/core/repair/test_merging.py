@@ -134,9 +134,7 @@ def test_random_histories_keep_their_values(seed):
         world.run(rng.randrange(10, 60))
         world.restart(victim, cleanly=False)
         world.run(100)
-    if not repaired(world, victim):
-        assert "has removed the marker" in world.problems(victim)[0]
-        return
+    assert repaired(world, victim)
     assert table(world, victim) == expected
     for _ in range(3):
         clean(world, victim)
@@ -147,3 +145,23 @@ def test_random_histories_keep_their_values(seed):
     world.restart(victim, meanwhile=lambda: process.disk.remove(checkpoint))
     assert not world.said("truncated at position")
     assert (world.log(victim).end_offset, table(world, victim)) == (end_offset, expected)
+
+
+@pytest.mark.parametrize("named", ["t-0:2", "t-0:1"])
+def test_operator_gives_up_only_the_named_range(named):
+    world = DamagedCluster(brokers=1, min_insync_replicas=1, log_damage_discard=f"other-0:2,{named}")
+    world.write((b"a", b"stays"))
+    transaction(world, 1, [(b"a", b"aborted")], ControlType.ABORT)  # its marker has offset 2
+    world.write((b"b", b"lost"))
+    transaction(world, 1, [(b"c", b"later")], ControlType.COMMIT)
+    for offset in (2, 3):
+        world.flip(1, offset)
+    world.act(1, lambda _: world.log(1).integrity.suspect(2))
+    world.run(1000)
+    if named == "t-0:1":
+        assert world.processes[1].broker.problems.now()[0].advice.endswith("log.damage.discard=t-0:2")
+        return
+    assert world.said("no longer part of their log")
+    world.restart(1, cleanly=False)
+    assert not world.problems(1)
+    assert table(world, 1) == {b"a": b"stays", b"c": b"later"}
