@@ -19,6 +19,17 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has {{ $value }} partitions with {{ $labels.kind }}. Run: tautolog cluster health"
+      - alert: TautologDamagedLog
+        expr: tautolog_damaged_ranges > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a damaged log and no good copy. Run: tautolog cluster health"
+      - alert: TautologDiskDamagesData
+        expr: increase(tautolog_damage_found_total[1d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged data. Check its disk."
       - alert: TautologDiskNotWritable
         expr: tautolog_disk_writable == 0
         for: 1m

@@ -191,7 +191,7 @@ class FileStorage:
         file.new = False
         self._unsynced.add_file(path)
         try:
-            write_all(self._system, file.descriptor, data, position)
+            write_all(self._system, file.descriptor, memoryview(data), position)
         except OSError as error:
             self._undo(file)
             raise _refusal(path, error) from error

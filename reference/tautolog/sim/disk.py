@@ -351,7 +351,7 @@ class SimDisk:
         return self._damaged or any(one.unrepaired for one in self._spoiled)
 
     @property
-    def unrepaired(self) -> list[Spoiled]:
+    def unrepaired(self) -> Sequence[Spoiled]:
         """The bytes that `spoil` has changed, and that are still wrong."""
         return [one for one in self._spoiled if one.unrepaired]
 

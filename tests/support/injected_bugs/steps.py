@@ -157,6 +157,16 @@ QUICK = {
 """At least one bug for each module of the checks."""
 
 MORE = {
+    "repair_writes_nothing": Edit(
+        Log.overwrite,
+        "self._storage.overwrite(segment.log_path, position, data)",
+        "pass",
+        "3 damage",
+        "does not repair",
+    ),
+    "old_data_is_not_checked": Edit(
+        Log.read, "if offset < self.unchecked_from:", "if False:", "1 damage reader", "not the next committed batch"
+    ),
     "new_disk_does_not_ask_for_its_vote": Edit(
         Joining.caught_up, "member.is_voter or not wanted", "True", "3 new-disks bootstrap-servers", "has no vote"
     ),

@@ -16,6 +16,9 @@ from tautolog.core.metadata import displaced
 
 _UNLISTED: Final = (
     *RATES,
+    "log.damage.discard",
+    "log.scrub.bytes.per.second",
+    "log.scrub.interval.ms",
     displaced.ENABLE,
     displaced.RATE,
     displaced.MAX_MOVES,

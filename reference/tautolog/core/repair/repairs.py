@@ -39,7 +39,7 @@ REMIND_MS: Final = 600_000
 AT_ONCE: Final = 4
 """The attempts that run at the same time, so that one silent replica does not hold up all repairs."""
 DISCARD: Final = "log.damage.discard"
-"""The ranges that the operator gives up, as TOPIC-PARTITION:OFFSET. An entry that stays set cannot match later damage elsewhere."""
+"""The ranges that the operator gives up, as TOPIC-PARTITION:FIRST-LAST. An entry that stays set cannot match later damage elsewhere."""
 
 
 class _Case:
@@ -277,7 +277,7 @@ def _names(case: _Case) -> list[str]:
     """The entries of `DISCARD` for the first damaged segment. Its ranges can only go together."""
     partition, damages = case.partition, case.log.integrity.unrepaired
     return [
-        f"{partition.topic}-{partition.index}:{one.start.offset}"
+        f"{partition.topic}-{partition.index}:{one.start.offset}-{one.end.offset - 1}"
         for one in damages
         if one.segment is damages[0].segment
     ]

@@ -147,9 +147,9 @@ def test_random_histories_keep_their_values(seed):
     assert (world.log(victim).end_offset, table(world, victim)) == (end_offset, expected)
 
 
-@pytest.mark.parametrize("named", ["t-0:2", "t-0:1"])
+@pytest.mark.parametrize("named", ["t-0:2-3", "t-0:2-2"])
 def test_operator_gives_up_only_the_named_range(named):
-    world = DamagedCluster(brokers=1, min_insync_replicas=1, log_damage_discard=f"other-0:2,{named}")
+    world = DamagedCluster(brokers=1, min_insync_replicas=1, log_damage_discard=f"other-0:2-3,{named}")
     world.write((b"a", b"stays"))
     transaction(world, 1, [(b"a", b"aborted")], ControlType.ABORT)  # its marker has offset 2
     world.write((b"b", b"lost"))
@@ -158,8 +158,8 @@ def test_operator_gives_up_only_the_named_range(named):
         world.flip(1, offset)
     world.act(1, lambda _: world.log(1).integrity.suspect(2))
     world.run(1000)
-    if named == "t-0:1":
-        assert world.processes[1].broker.problems.now()[0].advice.endswith("log.damage.discard=t-0:2")
+    if named == "t-0:2-2":
+        assert world.processes[1].broker.problems.now()[0].advice.endswith("log.damage.discard=t-0:2-3")
         return
     assert world.said("no longer part of their log")
     world.restart(1, cleanly=False)
