@@ -15,6 +15,7 @@ from tautolog.core import problems
 from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.definitions import Definition, Resource, Source
 from tautolog.core.configs.effective import Synonym
+from tautolog.core.configs.throttles import RATES
 from tautolog.core.controller import config_changes
 from tautolog.core.controller.creation import Refusal
 from tautolog.core.errors import ErrorCode

@@ -496,7 +496,7 @@ class TestCrash:
         tried.disk.rot(tried.path(0), 100)
         for _ in range(3):
             assert not tried.compact(at(2000))
-        assert [text.split(": ")[1] for _, text in tried.reports] == ["compaction stopped"]
+        assert [text.split(": ")[1] for _, text in tried.reports] == ["compaction stopped"] * 3
         assert tried.names(".log")[:1] == names[:1]
         with pytest.raises(StorageError):
             tried.disk.read(f"{FOLDER}/00000000000000000000.log.cleaned", 0, 1)
