@@ -20,7 +20,7 @@ from tautolog.core.groups.sessions import Sessions
 from tautolog.core.journal import Journal
 from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.log import cleaning, lookup, retention, rolling
-from tautolog.core.log.compaction import Cleaner
+from tautolog.core.log.compaction import Cleaner, swap_in
 from tautolog.core.log.log import Log
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.recovery import Recovery
@@ -278,7 +278,7 @@ MORE = {
     ),
     "cleaner_drops_tombstones_at_once": Edit(
         Cleaner._cleaned,
-        "horizon is None or self._now_ms < horizon",
+        "not self._has_passed(horizon)",
         "horizon is None",
         "1 compaction",
         "a tombstone, before",
@@ -297,7 +297,7 @@ MORE = {
         Cleaner._map_batch, "self._map |= keys", "pass", "1 compaction", "has the same key"
     ),
     "cleaner_swaps_before_the_sync": Edit(
-        Cleaner._rewrite, "yield WAIT\n", "pass\n", "1 compaction", "before it is durable"
+        swap_in, "yield WAIT\n", "pass\n", "1 compaction", "before its bytes are durable"
     ),
     "recovery_drops_a_segment": Edit(
         Recovery._scan, "segment.base_offset != self.end_offset", "True", "1 compaction", "was durable, but"

@@ -209,3 +209,11 @@ class TestSync:
         storage.sync_all()
         storage.sync_all()
         assert everything(storage) == {"a/x": b"x"}
+
+
+def test_overwrite_changes_bytes_and_may_extend_the_file(storage):
+    storage.append("a/log", b"12345")
+    storage.overwrite("a/log", 1, b"xy")
+    assert content(storage, "a/log") == b"1xy45"
+    storage.overwrite("a/log", 4, b"abc")
+    assert (storage.append("a/log", b"!"), content(storage, "a/log")) == (7, b"1xy4abc!")
