@@ -179,9 +179,9 @@ MORE = {
     ),
     "bad_disk_keeps_its_partitions": Edit(Brokers._note_disk, "if offline:", "if False:", "3", "it stays in sync"),
     "bad_disk_is_proposed": Edit(IsrChanges.caught_up, "not disks.stays_out(", "1 or (", "3", "although its disk"),
-    "bad_disk_is_not_noticed": Edit(DiskProbe._round, "stall or self._refusal()", "stall", "1", "does not notice"),
+    "bad_disk_is_not_noticed": Edit(DiskProbe._round, "stall or self._refusal()", "stall", "3", "does not notice"),
     "good_disk_does_not_return": Edit(
-        DiskProbe._decide, "self._good < self._needed", "True", "1", "still says|has not returned"
+        DiskProbe._decide, "self._good < self._needed", "True", "3", "still says|has not returned"
     ),
     "follower_ignores_flush_messages": Edit(
         Partition.append_fetched, "self.flushes is not None", "False", "3 late-syncs", "unsynced records"

@@ -20,6 +20,7 @@ from tautolog.core.disk_state import Kind
 from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest
 from tautolog.core.metadata.disks import is_offline
 from tautolog.core.metadata.image import Image
+from tautolog.core.node import Effect, Report
 from tautolog.core.partition.partition import Partition
 from tautolog.core.ports import Instant
 from tautolog.net.disk_probe import GOOD_ROUNDS, HUNG, ROUNDS
@@ -37,6 +38,10 @@ class _Times:
     last_step_ms: int = 0
     state: object = None
     since_ms: int = 0
+    refused_ms: int | None = None
+    """When a write found no room, if the broker has not noticed that yet."""
+    leaves: bool = False
+    """A broker that stops no longer looks at its disk."""
 
 
 class Disks(Rule):
@@ -79,15 +84,28 @@ class Disks(Rule):
         times = self._times[node]
         times.running_ms += min(now.monotonic_ms - times.last_step_ms, _LONGEST_STEP_MS)
         times.last_step_ms = now.monotonic_ms
+        times.leaves |= node.step == "leave"
+
+    def produced(self, node: Node, effect: Effect) -> None:
+        """Note a refused write. The report of the problem itself says that the broker has noticed it."""
+        times = self._times[node]
+        if node.broker.disk.problem is not None:
+            times.refused_ms = None
+        elif type(effect) is Report and "No space left" in effect.text and times.refused_ms is None:
+            times.refused_ms = times.running_ms
 
     def look(self, node: Node) -> None:
         """See `Rule.look`."""
         times, problem, storage = self._times[node], node.broker.disk.problem, node.disk.storage
+        if times.leaves:
+            return
         running = () if storage is None else storage.running_syncs
         state = "full" if node.disk.capacity is not None else (running[0], len(running[0].done)) if running else "good"
         if state != times.state:
             times.state, times.since_ms = state, times.running_ms
         round_ms = node.broker.config.get_int("disk.stall.timeout.ms") / ROUNDS
+        if times.refused_ms is not None and times.running_ms - times.refused_ms > round_ms + _LONGEST_STEP_MS:
+            node.fail("the broker does not notice that its disk has no room for a write", Guarantee.PROGRESS)
         # A probe takes as long as a sync, and so does the one before it.
         rounds = (times.running_ms - times.since_ms - 2 * _LONGEST_STEP_MS) / round_ms
         if problem is None and state != "good" and rounds > (3 * ROUNDS if state == "full" else HUNG * ROUNDS + 2):
