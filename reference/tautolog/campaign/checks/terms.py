@@ -39,7 +39,8 @@ class LeaderEpochs(Rule):
 
     @staticmethod
     def _update(node: Node, update: Callable[[Topic, int], None], topic: Topic, index: int) -> None:
-        replica = node.replicas.get((topic.name, index))
+        # This updates the copy: a slice of the fetcher may have run in this step, and what a follower has learned is no commit.
+        replica = node.replica(topic.name, index)
         if replica is None or not replica.partition.leads:
             update(topic, index)
             return
