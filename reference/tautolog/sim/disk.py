@@ -124,11 +124,6 @@ class Spoiled(NamedTuple):
         """The part that a truncation of the file leaves."""
         return self._replace(original=self.original[: max(length - self.position, 0)])
 
-    def undo(self) -> None:
-        """Put the original bytes back, as an operator with a backup does."""
-        part = slice(self.position, self.position + len(self.original))
-        self.file.content[part] = self.file.durable[part] = self.original
-
 
 class SimDisk:
     """One machine's disk. `capacity` is in bytes; None means no limit. It can be changed at any time, and so can the faults.
@@ -360,6 +355,12 @@ class SimDisk:
         file = self._file(path)
         self._spoiled.append(Spoiled(file, position, self._intact(file, file.durable, position, len(data)), offset))
         file.content[position : position + len(data)] = file.durable[position : position + len(data)] = data
+
+    def restore(self, spoiled: Spoiled) -> None:
+        """Put the original bytes back, as an operator with a backup does. The broker may still rely on the wrong ones."""
+        part = slice(spoiled.position, spoiled.position + len(spoiled.original))
+        spoiled.file.content[part] = spoiled.file.durable[part] = spoiled.original
+        self._damaged = True
 
     def _intact(self, file: File, content: bytearray, position: int, length: int) -> bytes:
         data = content[position : position + length]

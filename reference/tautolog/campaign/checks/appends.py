@@ -42,7 +42,8 @@ class Appends(Rule):
         if entry.position and entry.position + batch.size > config.segment_bytes:
             replica.fail(f"{what} does not fit into its segment of {config.segment_bytes} bytes", Guarantee.PROGRESS)
         first = replica.at(replica.log.segments[-1].base_offset)
-        if entry.position and first is not None and first.batch.max_timestamp >= 0:
+        # the age of a segment comes from its first header, which may be damaged
+        if entry.position and first is not None and first.batch.max_timestamp >= 0 and not replica.disk.damaged:
             age_ms = batch.max_timestamp - first.batch.max_timestamp
             if age_ms > config.segment_ms:
                 text = f"{what} joins a segment that is {age_ms} ms older, but segment.ms is {config.segment_ms}"

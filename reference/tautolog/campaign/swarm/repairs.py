@@ -49,8 +49,8 @@ def restore_lost(brokers: Sequence[ServerProcess]) -> None:
             one.node_id in partition.isr and one.log.start_offset <= partition.log.start_offset < one.log.end_offset
             for one in intact
         )
-        if not has_copy:
-            spoiled.undo()
+        if not has_copy and partition.log.integrity.unrepaired:  # the broker must have reported it first
+            process.disk.restore(spoiled)
 
 
 def _spoiled(brokers: Sequence[ServerProcess]) -> Iterator[tuple[ServerProcess, Partition, Spoiled]]:

@@ -136,6 +136,7 @@ class Integrity:
             return known.segment is segment and start <= known.start.position and (whole or known.start.position < end)
 
         if found or self.damages:
+            segment.forget_first_timestamp()
             kept = [known for known in self.damages if not replaced(known)]
             self.damages = sorted([*kept, *found], key=lambda damage: (damage.segment.base_offset, damage.start))
             self._places.clear()

@@ -842,6 +842,7 @@ class Log:
         """Write the original batches over damaged bytes. A complete segment may get back its lost end."""
         self._storage.overwrite(segment.log_path, position, data)
         self.overwritten += len(data)
+        segment.forget_first_timestamp()
         grown = max(position + len(data) - segment.size, 0)
         segment.size += grown
         self.size_bytes += grown

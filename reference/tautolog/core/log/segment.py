@@ -168,6 +168,10 @@ class Segment:
             )
         return self._first_timestamp
 
+    def forget_first_timestamp(self) -> None:
+        """It may have been read from a damaged header."""
+        self._first_timestamp = None
+
     @property
     def largest(self) -> tuple[int, int]:
         """The largest timestamp, and the last offset of the first batch that has it.

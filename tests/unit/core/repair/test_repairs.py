@@ -252,3 +252,15 @@ def test_start_keeps_synced_damage_although_it_must_scan_the_segment():
     assert world.run(2000, lambda: world.said("a log is repaired"))
     assert world.stored(world.second) == intact
     assert not world.said("truncated")
+
+
+def test_age_of_a_segment_is_read_again_after_its_repair():
+    world, _ = filled()
+    first_timestamp = world.log(world.first).segments[0].first_timestamp
+    world.flip(world.second, 0, 16)
+    world.restart(world.second)
+    segment = world.log(world.second).segments[0]
+    assert segment.first_timestamp == -1
+    world.fetch(0, world.second)
+    assert world.run(1000, lambda: world.said("a log is repaired"))
+    assert segment.first_timestamp == first_timestamp
