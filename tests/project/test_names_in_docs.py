@@ -21,6 +21,8 @@ EXTRAS = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"][
 TARGETS = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text("utf-8"), re.MULTILINE)
 HEADERS = {"tautolog.redriven", "tautolog.id.topic", "tautolog.original"}
 """Headers of dead letters. They look like modules."""
+CONFIGS = {"tautolog.problems", "tautolog.owns.NAME"}
+"""So do these broker configs."""
 
 
 def wrong_paths(text):
@@ -32,7 +34,7 @@ def wrong_paths(text):
 
 def wrong_python_names(text):
     wrong = [name for name in re.findall(r"python -m ([\w.]+)", text) if not find_spec(name)]
-    for name in set(re.findall(r"`(tautolog(?:_[a-z]+)?(?:\.\w+)+)[`(]", text)) - HEADERS:
+    for name in set(re.findall(r"`(tautolog(?:_[a-z]+)?(?:\.\w+)+)[`(]", text)) - HEADERS - CONFIGS:
         try:
             pkgutil.resolve_name(name)
         except (ImportError, AttributeError):

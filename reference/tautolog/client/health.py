@@ -19,8 +19,10 @@ from tautolog.client.admin.placement import Move
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link, Unanswered, Unsupported, connect
+from tautolog.client.protocol import METADATA
 from tautolog.client.reading import own_problems, partitions, quorum
 from tautolog.client.reading.partitions import NOBODY, Partition, View
+from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.quorum.standing import Quorum, State
 from tautolog.core.topic_partition import TopicPartition
@@ -29,6 +31,8 @@ from tautolog.text import count
 NAMED: Final = 3
 """The text of a problem names so many partitions."""
 PAUSE_SECONDS: Final = 0.5
+METADATA_LAG_SECONDS: Final = 0.2
+"""The time for a broker to learn what the controller has just answered."""
 ANSWER_MS: Final = 3000
 """A broker that needs longer counts as down."""
 
@@ -99,9 +103,39 @@ def problems(link: Link, view: View | None = None) -> list[Problem]:
             advice = "use a user with the permission Describe on all topics"
             found.append(Problem(Severity.UNKNOWN, "not-checked", f"some partitions are not checked: {hidden}", advice))
     found += of_brokers(view, moves)
-    troubled = sorted({partition.topic for partition in view.partitions if not partition.healthy})
-    found += of_partitions(view.partitions, moves, configs.min_insync_replicas(link, troubled))
+    troubled = confirmed(link, view.partitions, moves)
+    minimums = configs.min_insync_replicas(link, sorted({partition.topic for partition in troubled}))
+    found += of_partitions(troubled, moves, minimums)
     return sorted(found, key=lambda problem: list(Severity).index(problem.severity))
+
+
+def confirmed(link: Link, found: Sequence[Partition], moves: Mapping[TopicPartition, Move]) -> list[Partition]:
+    """Return the partitions that lack a leader or a replica, and still do in a second look.
+
+    The metadata and the list of moves are not of the same moment. A move that ends between them is not in the list, so its new
+    replica would seem to be out of sync.
+    """
+    suspects = {at for problem in of_partitions(found, moves, {}) for at in problem.partitions}
+    troubled = [partition for partition in found if partition.topic_partition in suspects]
+    if not troubled:
+        return []
+    time.sleep(METADATA_LAG_SECONDS)
+    topics = [MetadataRequestTopic(name=name) for name in sorted({topic for topic, _ in suspects})]
+    try:
+        answer = link.ask(link.to_controller(), METADATA, MetadataRequest(topics, allow_auto_topic_creation=False))
+    except Unanswered:
+        return troubled
+    later = {(topic.name, state.partition_index): state for topic in answer.topics for state in topic.partitions}
+    return [
+        attrs.evolve(
+            one,
+            leader=max(one.leader, state.leader_id),
+            replicas=[node_id for node_id in one.replicas if node_id in state.replica_nodes],
+            in_sync=sorted({*one.in_sync, *state.isr_nodes}),
+        )
+        for one in troubled
+        if (state := later.get(one.topic_partition)) is not None
+    ]
 
 
 def wait(cluster: Cluster, seconds: float, seen: Callable[[list[Problem]], None]) -> list[Problem]:
@@ -190,7 +224,7 @@ def of_partitions(
     behind: list[Partition] = []
     for partition in found:
         move = moves.get(partition.topic_partition)
-        needed = partition.replicas if move is None else move.before
+        needed = [node_id for node_id in partition.replicas if move is None or node_id not in move.added]
         if partition.leader >= 0 and (lacking := set(needed) - set(partition.in_sync)):
             missing[partition.topic_partition] = lacking
             too_few = len(partition.in_sync) < min(minimums.get(partition.topic, 1), len(needed))

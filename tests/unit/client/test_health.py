@@ -1,5 +1,7 @@
 """Which voters count, and which problems `cluster health` finds in the answers of a cluster."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from tautolog.client import health
@@ -80,6 +82,20 @@ def test_partition_needs_a_leader_and_all_replicas_but_new_ones(leader, in_sync,
     partition = Partition("t", 0, leader, [1, 2, 3], in_sync, {})
     found = health.of_partitions([partition], {move.topic_partition: move for move in moves}, {"t": 2})
     assert [(problem.kind, problem.nodes) for problem in found] == expected
+
+
+@pytest.mark.parametrize(
+    ("replicas", "in_sync", "kinds"),
+    [([1, 3], [1, 3], []), ([1, 2], [1, 2], []), ([1, 3, 2], [1, 2], ["under-replicated"]), (None, None, [])],
+    ids=["move has ended", "move was cancelled", "replica is behind", "topic was deleted"],
+)
+def test_replica_counts_as_missing_only_if_a_second_look_agrees(monkeypatch, replicas, in_sync, kinds):
+    monkeypatch.setattr(health, "METADATA_LAG_SECONDS", 0)
+    state = SimpleNamespace(partition_index=0, leader_id=1, replica_nodes=replicas, isr_nodes=in_sync)
+    answer = SimpleNamespace(topics=[SimpleNamespace(name="t", partitions=[state] if replicas else [])])
+    link = SimpleNamespace(to_controller=lambda: 1, ask=lambda *_: answer)
+    troubled = health.confirmed(link, [Partition("t", 0, 1, [1, 3, 2], [1, 2], {})], {})
+    assert [problem.kind for problem in health.of_partitions(troubled, {}, {})] == kinds
 
 
 def test_broker_is_down_also_if_only_a_replica_names_it():
