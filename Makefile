@@ -10,7 +10,7 @@ INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --co
 export PYTHONDONTWRITEBYTECODE :=
 
 # `make nightly-PART` runs one part. Together they need many hours of processor time, so CI runs them side by side.
-NIGHTLY_TESTS := real properties models campaign core worker
+NIGHTLY_TESTS := real properties models campaign core worker year
 NIGHTLY := $(addprefix nightly-,$(NIGHTLY_TESTS) bugs lowest kafka docs)
 
 .PHONY: run test test-slow test-all check nightly $(NIGHTLY) bench docs format update clean
@@ -46,6 +46,7 @@ nightly-models: FOLDERS := tests/unit
 nightly-campaign: FOLDERS := $(filter-out %/core %/worker %/testing,$(wildcard tests/simulation/*))
 nightly-core: FOLDERS := tests/simulation/core
 nightly-worker: FOLDERS := tests/simulation/worker tests/simulation/testing
+nightly-year: FOLDERS := tests/year -n 0 -s
 
 $(addprefix nightly-,$(NIGHTLY_TESTS)): $(READY)
 	@$(INSTALL) --group nightly

@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [real, properties, models, campaign, core, worker, bugs, lowest, kafka, docs]
+        part: [real, properties, models, campaign, core, worker, year, bugs, lowest, kafka, docs]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -35,4 +35,6 @@ jobs:
         run: |
           micromamba create --quiet --yes --prefix "$RUNNER_TEMP/valkey" --override-channels --channel conda-forge valkey-server
           sudo ln -s "$RUNNER_TEMP/valkey/bin/valkey-server" /usr/local/bin/
+      - name: Allow user namespaces, because the tests with small disks and several hosts are skipped without them
+        run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: make nightly-${{ matrix.part }}
