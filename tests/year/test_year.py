@@ -91,6 +91,7 @@ def flip_a_byte(path):
 
 def damage(site, operator):
     """A consumer finds the damage of the leader. Nobody reads the follower, so only the background check can find that one."""
+    operator.ask("cluster", "config", "log.scrub.interval.ms=60000")
     (archive,) = operator.partitions("archive")
     follower = next(node for node in archive["replicas"] if node != archive["leader"])
     paths = [site.segments(archive["leader"], "archive", 0)[0], site.segments(follower, "archive", 0)[1]]
