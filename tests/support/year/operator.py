@@ -59,7 +59,8 @@ class Operator:
     def stays_green(self, seconds):
         deadline = time.monotonic() + seconds
         while True:
-            assert self.errors() == []
+            errors = self.errors()
+            assert not errors, errors
             if time.monotonic() > deadline:
                 return
 
@@ -71,7 +72,7 @@ class Operator:
         deadline, named = time.monotonic() + seconds, set()
         while time.monotonic() < deadline:
             errors = self.errors()
-            assert errors
+            assert errors, "health is green"
             named.update(one for error in errors for one in error["nodes"])
         assert node in named, errors
 

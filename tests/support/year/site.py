@@ -22,7 +22,7 @@ SETTINGS = {
     "min.insync.replicas": 2,
     "offsets.topic.num.partitions": 5,
     "offsets.topic.replication.factor": 3,
-    "offsets.topic.segment.bytes": 100_000,
+    "offsets.topic.segment.bytes": 1 << 20,
     "log.retention.check.interval.ms": 10_000,
     "leader.imbalance.check.interval.seconds": 20,
 }
