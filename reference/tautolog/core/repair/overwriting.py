@@ -62,7 +62,9 @@ def _complete(log: Log, damage: Damage, place: Place, copies: list[Copy], *, gro
         found.append(copy)
         position, offset = position + batch.size, batch.next_offset
     if (position, offset) == damage.end[:2]:
-        return found
+        # After a cleaner, the same size proves nothing: a delete horizon makes a batch longer, which can hide a removed record.
+        cleaned = place.offset < log.cleaned_to or any(copy.batch.delete_horizon_ms is not None for copy in found)
+        return [] if cleaned else found
     fits = position <= (_LARGEST_SEGMENT if grows else damage.end.position)
     return found if fits and not log.integrity.may_have_gaps(place.offset) else []
 

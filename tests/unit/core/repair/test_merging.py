@@ -84,6 +84,33 @@ def test_other_replica_has_a_value_whose_tombstone_is_gone_here():
     assert table(world, world.first) == {b"b": b"stays", b"c": b"later", b"d": b"last", b"a2": b"x"}
 
 
+def test_equal_size_does_not_prove_that_a_cleaned_batch_is_the_same():
+    world = DamagedCluster(**COMPACTED)
+    # The cleaner removes 17 bytes, and the delete horizon makes each of the 17 other records one byte longer.
+    others = {b"%d" % number: b"stays" for number in range(17)}
+    world.write((b"a", b"1"), (b"b", None), *others.items())
+    world.write((b"c", b"later"))
+    world.write((b"a", None))
+    for _ in range(3):
+        clean(world, world.first)
+    assert world.place(world.first, 0)[2] == world.place(world.second, 0)[2]
+    destroy(world, world.first, 0)
+    assert repaired(world, world.first)
+    assert table(world, world.first) == others | {b"c": b"later"}
+
+
+def test_batch_with_another_delete_horizon_is_not_written_in_place():
+    world = DamagedCluster(**COMPACTED | {"log_cleaner_delete_retention_ms": 86_400_000})
+    world.write((b"a", None), (b"b", b"stays"))
+    clean(world, world.first)
+    clean(world, world.second)
+    world.act(world.first, lambda _: world.log(world.first).clean_again_from(0))
+    destroy(world, world.first, 0)
+    assert repaired(world, world.first)
+    assert not world.log(world.first).overwritten
+    assert table(world, world.first) == {b"b": b"stays"}
+
+
 def test_cleaner_finds_damage_and_continues_after_the_repair():
     world = DamagedCluster(**COMPACTED | {"log_cleaner_enable": "true", "log_cleaner_backoff_ms": 1000})
     for value in (b"1", b"2", b"3"):
