@@ -38,8 +38,8 @@ class OwnMoves(Rule):
 
     def __init__(self, observer: Observer) -> None:
         super().__init__(observer)
-        self._created: set[bytes] = set()
-        """The topics that an operator has created with their replicas."""
+        self._created: set[tuple[bytes, int]] = set()
+        """The partitions that an operator has created with their replicas. The controller may place later ones of the same topic."""
         self._open: list[_Assignment] = []
         self._committed: list[_Assignment] = []
 
@@ -59,7 +59,8 @@ class OwnMoves(Rule):
     def _create(self, create: Callable[[Any], Any], topic: Any) -> Any:
         records = create(topic)
         if topic.assignments:
-            self._created.update(record.topic_id for record in records if isinstance(record, PartitionRecord))
+            partitions = (record for record in records if isinstance(record, PartitionRecord))
+            self._created.update((record.topic_id, record.partition_id) for record in partitions)
         return records
 
     def _reassign(self, node: Node, reassign: Callable[..., Any], targets: Any, **options: Any) -> Any:
@@ -92,8 +93,7 @@ class OwnMoves(Rule):
             drained = {left for one in assignments if key in one.existing for left in one.left}
             racks = [len({image.brokers[one].rack for one in replicas}) for replicas in (old, target) if new]
             wrong = {
-                "an operator has assigned it": key[0] in self._created
-                or any(key == one.partition for one in assignments),
+                "an operator has assigned it": key in self._created or any(key == one.partition for one in assignments),
                 "an operator has moved replicas away from its new broker": drained.intersection(new),
                 "this is switched off": target and not broker.config.get_bool(displaced.ENABLE),
                 "another move runs": target and any(broker.partitions.reassigning()),
