@@ -86,4 +86,4 @@ class Site(ExitStack):
 
     def segments(self, node, topic, partition):
         """The files of the records of a replica, oldest first."""
-        return sorted(self.disks[node].files.glob(f"**/{topic}-{partition}/*.log"))
+        return sorted(self.disks[node].files.glob(f"{topic}-{partition}@*/*.log"))
