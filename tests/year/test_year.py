@@ -226,8 +226,8 @@ def test_year(tmp_path, last_release):
         code, report = recording.finish()
         operator.say(report["counts"])
         assert (code, report["counts"]["unknown"]) == (0, 0), report
-        check_pauses(operator, recording)
         check_records(operator, *sent)
+        check_pauses(operator, recording)
         check_usage(site, operator)
         for node in list(site.running):
             site.stop(node)

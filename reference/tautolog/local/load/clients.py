@@ -26,7 +26,14 @@ CUSTOMERS = 60
 DELIVERY_SECONDS = 60.0
 """The timeout for sending an order. All brokers can be down in the meantime."""
 PATIENT = {"reconnect_backoff_ms": 20, "reconnect_backoff_max_ms": 200, "retry_backoff_ms": 50}
-PRODUCING = {"delivery_timeout_ms": int(DELIVERY_SECONDS * 1000), "linger_ms": 5, "request_timeout_ms": 5000, **PATIENT}
+PRODUCING = {
+    "delivery_timeout_ms": int(DELIVERY_SECONDS * 1000),
+    "linger_ms": 5,
+    "request_timeout_ms": 5000,
+    # A broker that stands still accepts connections. While kafka-python waits for its first answer, it does not look for a new leader.
+    "metadata_max_age_ms": 1000,
+    **PATIENT,
+}
 
 
 def silence_client_log() -> None:
