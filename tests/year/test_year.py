@@ -29,6 +29,8 @@ LAST_RELEASE = "7f0d521"
 SESSION_S = 9
 """The default of `broker.session.timeout.ms`."""
 RETRY_S = PRODUCING["request_timeout_ms"] / 1000
+ELECTION_S = 3
+"""The defaults of `controller.quorum.fetch.timeout.ms` and `controller.quorum.election.timeout.ms`."""
 FAULT_S = 2 * SESSION_S
 ARCHIVE = "".join(map(line, range(6000)))
 """Records that are written once and then lie in old segments."""
@@ -102,9 +104,11 @@ def damage(site, operator):
 
 def pause_controller(site, operator):
     node = operator.controller()
+    began = time.monotonic()
     site.pause(node, paused=True)
     operator.stays_red(FAULT_S, node)
     site.pause(node, paused=False)
+    site.without_controller = began - 2, began + ELECTION_S  # a send that began just before is held up, too
 
 
 def crash(site, operator, node):
@@ -170,13 +174,16 @@ def live(site, operator):
     operator.stays_green(max(25, begin + YEAR_S - time.monotonic()))
 
 
-def check_pauses(operator, recording):
+def check_pauses(site, operator, recording):
+    """If the controller itself stands still, the session of its broker begins only when another controller is elected."""
     ends = [at for at, _ in operator.diary[1:]] + [time.monotonic()]
     slow = recording.slow_sends(1)
     for (begin, text), end in zip(operator.diary, ends, strict=True):
         if durations := [duration for at, duration in slow if begin <= at < end]:
             operator.say(f"longest send after '{text}': {max(durations):.1f} s")
-    assert max(duration for _, duration in slow) < SESSION_S + RETRY_S
+    first, last = site.without_controller
+    for at, duration in slow:
+        assert duration < SESSION_S + RETRY_S + (ELECTION_S if first < at < last else 0)
 
 
 def check_records(operator, recent, compacted):
@@ -226,9 +233,10 @@ def test_year(tmp_path, last_release):
         code, report = recording.finish()
         operator.say(report["counts"])
         assert (code, report["counts"]["unknown"]) == (0, 0), report
-        check_records(operator, *sent)
-        check_pauses(operator, recording)
-        check_usage(site, operator)
+        with ExitStack() as checks:  # after half an hour, one failure must not hide the others
+            checks.callback(check_usage, site, operator)
+            checks.callback(check_pauses, site, operator, recording)
+            checks.callback(check_records, operator, *sent)
         for node in list(site.running):
             site.stop(node)
             checked = subprocess.run(

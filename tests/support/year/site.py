@@ -45,6 +45,8 @@ class Site(ExitStack):
         self.bootstrap = ",".join(self._clients[node] for node in FOUNDERS)
         self.disks = {}
         self.running = {}
+        self.without_controller = (0, 0)
+        """The begin and the end of the time in which the others replace a controller that stands still."""
         self.usage = defaultdict(list)
         """(node, process id) -> the samples of this process."""
 
