@@ -65,6 +65,7 @@ class Connection(asyncio.BufferedProtocol):
     __slots__ = (
         "_answers",
         "_buffer",
+        "_ended",
         "_frame_limit",
         "_listener",
         "_muted",
@@ -87,6 +88,7 @@ class Connection(asyncio.BufferedProtocol):
         self._state = State.OPEN
         self._buffer = ReceiveBuffer(listener.shared_buffer)
         self._answers = Answers()
+        self._ended = False  # the peer sends nothing more
         self._frame_limit = listener.frame_limit
         self._reading = True
         self._run_limit = runs.MOST_BATCHES
@@ -132,6 +134,11 @@ class Connection(asyncio.BufferedProtocol):
         if self._state is State.OPEN:
             self._buffer.end += nbytes
             self._take_turn()
+
+    def eof_received(self) -> bool:
+        """The peer has closed its side. Return whether the connection stays open for requests that it has sent before."""
+        self._ended = True
+        return self._state is State.OPEN and self._buffer.begin < self._buffer.end and self._has_more_to_serve()
 
     def pause_writing(self) -> None:
         """The socket is not writable any more. Called while `_send` writes."""
@@ -213,7 +220,9 @@ class Connection(asyncio.BufferedProtocol):
         If this side closed first and the peer had sent more requests, the kernel would reset the connection. Then the peer could
         lose answers.
         """
-        if self._state is State.STOPPING:
+        if self._state is State.STOPPING and self._ended:
+            self.close()
+        elif self._state is State.STOPPING:
             self._transport.write_eof()
             self._transport.resume_reading()
 
@@ -269,6 +278,27 @@ class Connection(asyncio.BufferedProtocol):
         else:
             self._send()
             self._read_on()
+        if self._ended:
+            self._close_if_served()
+
+    def _close_if_served(self) -> None:
+        """Close the connection of a peer that has closed its side, unless its last requests need more turns."""
+        if self._state is State.OPEN and not self._has_more_to_serve():
+            self.close()
+
+    def _has_more_to_serve(self) -> bool:
+        """Whether a turn is due, or a Produce request waits for a quota or for earlier ones.
+
+        A producer with `acks=0` closes as soon as it has sent its last request. Other waits, such as that of a fetch, can last as
+        long as the peer has asked for, so they keep no connection open.
+        """
+        if self._turn_due:
+            return True
+        buffer, waiting = self._buffer, self._answers.open
+        frame = buffer.data[buffer.begin + SIZE_BYTES : buffer.end]
+        if not frame or int.from_bytes(frame[:2], "big") != PRODUCE or (waiting and waiting[-1].key != PRODUCE):
+            return False
+        return self._muted is not None or self._answers.hold_back(PRODUCE)
 
     def _take_turn(self) -> None:
         """Serve requests, send answers, and decide whether to read more."""

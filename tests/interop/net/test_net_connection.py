@@ -14,6 +14,7 @@ from tautolog.core.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from tautolog.core.node import Disconnect, Mute
 from tautolog.net import listener as listener_module
+from tautolog.net.answers import MOST_WAITING
 from tautolog.net.connection import SMALL_FETCH, Connection
 from tautolog.net.listener import Limits
 from tautolog.wire.codec import encode_request
@@ -142,6 +143,49 @@ def test_acks_0_sends_no_answer(run):
             client = await server.client()
             client.send(PRODUCE, 9, produce(acks=0))
             assert (await client.receive(client.heartbeat(5))).error_code == 5
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("wait", ["turns", "quota", "answers"])
+def test_produce_requests_are_served_after_their_producer_has_closed(run, wait):
+    """A producer with `acks=0` closes as soon as it has sent its last request (KAFKA-3703)."""
+    count = MOST_WAITING + 100
+
+    async def scenario():
+        async with SmallServer() as server:
+            client, other = await server.client(), await server.client()
+            await client.receive(client.heartbeat(1))
+            peer = server.node.senders[-1]
+            if wait == "quota":
+                server.node.actions.append(lambda: server.node.outbox.append(Mute(peer, 100)))
+                await other.receive(other.heartbeat(2))
+            if wait == "answers":
+                server.node.later.add("p")
+            frame = b"".join(encode_request(PRODUCE, 9, 1, "p", produce(acks=0)))
+            client.writer.write(frame * count + frame[:10])
+            client.writer.write_eof()
+            if wait == "answers":
+                await until(lambda: server.node.senders.count(peer) == 1 + MOST_WAITING)
+                await server.round()
+                server.node.later.clear()
+                server.answer_all()
+                await server.round()
+            await client.reader.read()
+            assert server.node.senders.count(peer) == 1 + count
+
+    run(scenario())
+
+
+def test_request_behind_a_long_wait_keeps_no_closed_connection_open(run):
+    async def scenario():
+        async with SmallServer() as server:
+            server.node.later.add("slow")
+            client = await server.client()
+            client.heartbeat(1, "slow")
+            client.send(PRODUCE, 9, produce(acks=0))
+            client.writer.write_eof()
+            assert await client.reader.read() == b""
 
     run(scenario())
 

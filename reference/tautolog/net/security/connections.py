@@ -81,7 +81,7 @@ class CheckedConnection(Connection):
 class SecureConnection(CheckedConnection):
     """A connection with a login, and with TLS if its listener has it. Here the handshake of TLS is the login."""
 
-    __slots__ = ("_deadline_ms", "_encrypted", "_ended", "_incoming", "_loaded", "_logins", "_outgoing", "_tls")
+    __slots__ = ("_deadline_ms", "_encrypted", "_incoming", "_loaded", "_logins", "_outgoing", "_tls")
 
     def __init__(self, policy: Policy, logins: dict[SecureConnection, None], listener: Listener) -> None:
         super().__init__(policy, listener)
@@ -90,7 +90,7 @@ class SecureConnection(CheckedConnection):
         self._loaded = policy.current()
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls: ssl.SSLObject | None = None
-        self._encrypted = self._ended = False
+        self._encrypted = False
 
     def connection_lost(self, exc: Exception | None) -> None:
         """The connection has ended on either side."""
@@ -169,16 +169,8 @@ class SecureConnection(CheckedConnection):
             self.deny(LoginError(explain(error)))
         self._flush()
         super().buffer_updated(0)
-        self._close_if_ended()
-
-    def _continue(self) -> None:
-        super()._continue()
-        self._close_if_ended()
-
-    def _close_if_ended(self) -> None:
-        """The last requests of a peer can arrive together with its end of TLS, and may need more turns."""
-        if self._ended and not self._turn_due and self._state is State.OPEN:
-            self.close()
+        if self._ended:  # the last requests of a peer can arrive together with its end of TLS
+            self._close_if_served()
 
     def _decrypt(self, tls: ssl.SSLObject) -> bool:
         """Move all complete TLS records to the receive buffer. Return whether the peer has ended TLS."""
