@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tautolog.core.metadata import data_version
+from tautolog.net.shortened import has_shortened_log
 from tautolog.net.system import REAL, System, missing_folders, read_file, write_file
 
 LOCK = ".lock"
@@ -158,6 +159,8 @@ def _text(raw: bytes) -> str:
 def kept_data(root: Path, system: System = REAL) -> bool:
     """Whether the directory has all writes of the last run: the run stopped cleanly, or the machine has not restarted since.
 
+    In both cases, a damaged file system may have shortened a log.
+
     This also records the start of a new run. The record is durable before the broker writes anything else, so after a power cut the
     next start cannot mistake an earlier run for the last one. If data may be lost, the record says so until the cluster knows it.
     """
@@ -165,6 +168,7 @@ def kept_data(root: Path, system: System = REAL) -> bool:
     last = _last_run(root, system)
     kept = last == CLEAN or (last == up_since and up_since != "")
     try:
+        kept = kept and not has_shortened_log(root, system)
         _replace(root, LAST_RUN, up_since if kept else LOST, system)
     except OSError as error:
         raise Refused(f"the data directory {root} cannot be written: {error.strerror}") from None
