@@ -10,6 +10,7 @@ from typing import ClassVar
 
 from support.core_search import Parts
 from tautolog.core.messages._base import Message
+from tautolog.core.messages.fetch import FetchResponse
 from tautolog.core.node import Answer, Call, Failure, FailureKind, Reply
 from tautolog.core.ports import Instant
 from tautolog.sim.stepper import Stepper
@@ -23,6 +24,11 @@ class Messages:
         self._messages = []
 
     def number(self, message):
+        if isinstance(message, FetchResponse):
+            # The `repr` of a view is its address: equal records would differ, and other records can get the same address later.
+            for topic in message.responses:
+                for data in topic.partitions:
+                    data.records = None if data.records is None else bytes(data.records)
         number = self._numbers.setdefault(repr(message), len(self._messages))
         if number == len(self._messages):
             self._messages.append(message)
