@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import attrs
 
+from tautolog.core.metadata import disks
 from tautolog.core.metadata.records import (
     NO_LEADER,
     SAME_LEADER,
@@ -98,7 +99,9 @@ class ReplicationTrace:
         self._metadata_end = 0
         self._ended = False
         self._shortened = ""
-        self._inactive: set[int] = set()
+        self._marked: set[int] = set()
+        """The brokers whose disks do not work."""
+        self._broker_epoch_of: dict[int, int] = {}
         # the controller's state, as in the model
         self._numbers: dict[int, int] = {}
         """Node id -> number of the replica in the model."""
@@ -222,13 +225,22 @@ class ReplicationTrace:
                 case PartitionChangeRecord() if (record.topic_id, record.partition_id) == (self._topic_id, self._index):
                     change = record
                 case RegisterBrokerRecord():
-                    gone.append(record.broker_id)
-                    registered.append(record.broker_id)
+                    if self._registers(record):
+                        gone.append(record.broker_id)
+                        registered.append(record.broker_id)
                 case BrokerRegistrationChangeRecord():
                     (back if record.fenced < 0 else gone).append(record.broker_id)
-        self._inactive = (self._inactive | set(gone)) - set(back)
         if self._numbers:
             self._change(gone, back, registered, change, time_ns)
+
+    def _registers(self, record: RegisterBrokerRecord) -> bool:
+        """Whether this is a registration. Otherwise it only sets or removes the mark of a disk, and the broker stays as it is."""
+        node_id = record.broker_id
+        same = self._broker_epoch_of.get(node_id) == record.broker_epoch
+        self._broker_epoch_of[node_id] = record.broker_epoch
+        was_marked, marked = node_id in self._marked, disks.is_offline(record)
+        (self._marked.add if marked else self._marked.discard)(node_id)
+        return not same or marked == was_marked
 
     def _create(self, record: PartitionRecord, time_ns: int) -> None:
         if len(record.replicas) < MIN_ISR or set(record.isr) != set(record.replicas):
@@ -272,6 +284,8 @@ class ReplicationTrace:
             self._decide(time_ns, "unfence_broker", back=self._numbers[node_id])
         if change is None:
             return
+        if isr < self._isr and self._isr - isr <= self._marked:
+            self._hand_over(self._isr - isr, time_ns)
         if isr != self._isr and (not elects or self._leader in isr):
             self._alter(isr, partition_epoch, time_ns)
         last_resort = not self._isr and self._elr <= self._spared and leader not in self._elr
@@ -312,6 +326,13 @@ class ReplicationTrace:
         self._leader = NO_LEADER if leads else self._leader
         self._fenced.add(node_id)
         self._members(self._isr - {node_id})
+
+    def _hand_over(self, leaving: set[int], time_ns: int) -> None:
+        """The controller takes brokers out of the ISR because of their disks. In the model, each is fenced and back at once."""
+        for node_id in sorted(leaving):
+            self._fence(node_id, time_ns)
+            self._fenced.discard(node_id)
+            self._decide(time_ns, "unfence_broker", back=self._numbers[node_id])
 
     def _restart(self, node_id: int, time_ns: int) -> None:
         """An eligible replica has registered after an unclean shutdown.

@@ -15,7 +15,7 @@ from tautolog.core.metadata.records import RegisterBrokerRecord, SupportedFeatur
 _MARK: Final = SupportedFeature("tautolog.disk.offline", 1, 1)
 
 
-def is_offline(broker: Broker) -> bool:
+def is_offline(broker: Broker | RegisterBrokerRecord) -> bool:
     """Whether this broker has the mark."""
     return _MARK in broker.features
 
