@@ -13,6 +13,7 @@ from typing import Any
 from tautolog.core.errors import ErrorCode
 from tautolog.core.log.log import Log
 from tautolog.core.messages._base import Buffer
+from tautolog.core.partition.joining import Following
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import Appended
 from tautolog.core.partition.validation import Checked
@@ -95,11 +96,13 @@ def silent_drop() -> None:
     append = Partition.append
     count = [0]
 
-    def dropping(self: Partition, data: Buffer | None, now: Instant, checked: Checked | None = None) -> Appended:
+    def dropping(
+        self: Partition, data: Buffer | None, now: Instant, checked: Checked | None = None, _following: Following = ()
+    ) -> Appended:
         count[0] += 1
         if count[0] % 40 == 0 and is_client_topic(self.topic):
             return Appended(ErrorCode.NONE, self.log_end_offset, -1, self.log_start_offset)
-        return append(self, data, now, checked)
+        return append(self, data, now, checked)  # without the following batches, so that each one is counted
 
     _replace(Partition, append=dropping)
 

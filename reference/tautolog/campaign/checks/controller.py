@@ -65,6 +65,7 @@ class Decisions(Rule):
         """The epoch of the quorum and the broker epoch of each accepted heartbeat."""
         self._proposal: Proposals | None = None
         self._lost: int | None = None
+        self._emptied: int | None = None
         """The broker whose records the current request declares as lost."""
         self._unclean = False
         self._refused = False
@@ -141,8 +142,9 @@ class Decisions(Rule):
         known = node.broker.controller.image.brokers.get(body.broker_id)
         self._lost = None if known is None or known.epoch == body.previous_broker_epoch else body.broker_id
         alive = known is not None and not known.fenced and (node.broker.quorum.epoch, known.epoch) in self._alive
+        self._emptied = body.broker_id if known is not None and known.log_dirs != body.log_dirs else None
         answer = register(body)
-        self._lost = None
+        self._lost = self._emptied = None
         if answer is ErrorCode.DUPLICATE_BROKER_REGISTRATION and not (
             known and alive and known.log_dirs != body.log_dirs
         ):
@@ -290,12 +292,16 @@ class Decisions(Rule):
             fail("an epoch does not grow", Guarantee.UNIQUE_IDS)
         if problem := _wrong_move(old, new):
             fail(problem)
-        if problem := _wrong_last_leader(image, old, new, self._lost):
+        # A last leader with a new disk has nothing, so another replica takes its place.
+        replaced = (
+            self._emptied in {old.leader, *old.isr, *old.last_known_elr} and len({*old.replicas} - {*old.adding}) > 1
+        )
+        if problem := _wrong_last_leader(image, old, new, self._lost, replaced=replaced):
             fail(problem)
         if old.recovering and not new.recovering and self._proposal is None:
             fail("the leader of an unclean election need not recover any more")
         if old.leader != NO_LEADER and new.leader == NO_LEADER:
-            if not new.isr and old.leader in new.replicas and new.last_known_elr != [old.leader]:
+            if not new.isr and old.leader in new.replicas and new.last_known_elr != [old.leader] and not replaced:
                 fail("the last leader is forgotten")
             live = [one for one in new.replicas if one != self._lost and _is_active(image, one)]
             if live and _setting(node, topic, "unclean.leader.election.enable") == "true":
@@ -308,7 +314,7 @@ class Decisions(Rule):
         if self._proposal is None and (set(joined) - {new.leader} or not set(new.elr) <= set(complete)):
             fail("a replica becomes in sync or eligible without a proposal")
         if self._proposal is None and new.leader != NO_LEADER and new.leader not in complete:
-            last_resort = not set(complete) & set(new.replicas) and new.leader in old.last_known_elr
+            last_resort = not set(complete) & set(new.replicas) and (replaced or new.leader in old.last_known_elr)
             allowed = self._unclean or _setting(node, topic, "unclean.leader.election.enable") == "true"
             if not last_resort and not allowed:
                 fail("the election is unclean, and no config or request allows it")
@@ -360,7 +366,7 @@ def _check_has_leaders(node: Node, image: Image, node_id: int) -> None:
                     node.fail(text, Guarantee.PROGRESS)
 
 
-def _wrong_last_leader(image: Image, old: Partition, new: Partition, lost: int | None) -> str | None:
+def _wrong_last_leader(image: Image, old: Partition, new: Partition, lost: int | None, *, replaced: bool) -> str | None:
     """Why a partition without a leader might never get one again, or None."""
     if new.leader != NO_LEADER:
         return "a former leader stays the last known one" if new.last_known_elr else None
@@ -369,7 +375,11 @@ def _wrong_last_leader(image: Image, old: Partition, new: Partition, lost: int |
         return "no leader is elected, although a live replica may lead"
     if not set(waited_for) & set(new.replicas):
         return "no replica that may lead is left"
-    if old.leader == NO_LEADER and set(old.last_known_elr) & set(new.replicas) - set(new.last_known_elr):
+    if (
+        old.leader == NO_LEADER
+        and set(old.last_known_elr) & set(new.replicas) - set(new.last_known_elr)
+        and not replaced
+    ):
         return "the last leader is forgotten"
     return None
 

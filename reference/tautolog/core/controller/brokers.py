@@ -59,6 +59,11 @@ class BrokerSession:
     connection: int | None = None
 
 
+def has_new_disk(before: Sequence[bytes], now: Sequence[bytes]) -> bool:
+    """Whether two registrations name other data directories. The first release gave its directories no id, or one of zeros."""
+    return any(map(any, before)) and list(before) != list(now)
+
+
 class Brokers:
     """The sessions of all registered brokers.
 
@@ -150,7 +155,8 @@ class Brokers:
         lost = () if clean else (body.broker_id,)
         if Protection.KIP_966_UNCLEAN_SHUTDOWN in controller.without:
             lost = ()
-        moved = [] if known is None else self._moved_away(body.broker_id, lost=lost)
+        emptied = known is not None and has_new_disk(known.log_dirs, body.log_dirs)
+        moved = [] if known is None else self._moved_away(body.broker_id, lost=lost, emptied=emptied)
         refusal = self._write([record], moved)
         if refusal:
             return refusal
@@ -336,26 +342,36 @@ class Brokers:
             for index, partition in enumerate(topic.partitions):
                 yield topic, index, partition
 
-    def _moved_away(self, node_id: int, *, lost: Collection[int] = (), leaving: bool = False) -> list[MetadataRecord]:
+    def _moved_away(
+        self, node_id: int, *, lost: Collection[int] = (), leaving: bool = False, emptied: bool = False
+    ) -> list[MetadataRecord]:
         """Return the changes of all partitions that need another leader or other in-sync replicas without this broker."""
         changes: list[MetadataRecord] = []
         rules = cache(partial(self.rules, gone=node_id))
         for topic, index, partition in self._partitions():
-            if node_id not in partition.isr and node_id != partition.leader and node_id not in partition.elr:
+            heir = elections.heir(partition, node_id, rules(topic).active) if emptied else None
+            counts = node_id in partition.isr or node_id == partition.leader or node_id in partition.elr
+            if not counts and heir is None:
                 continue
             isr = [node for node in partition.isr if node != node_id]
             if leaving and not isr:
                 continue  # the last in-sync replica stays the leader until its broker stops
-            outcome = self._elect(partition, rules(topic), isr=isr, lost=lost)
-            change = elections.change_record(topic.topic_id, index, partition, outcome)
+            outcome = self._elect(partition, rules(topic), isr=isr, lost=lost, last_leader=heir)
+            change = elections.change_record(topic.topic_id, index, partition, outcome, last_leader=heir)
             if change is not None:
                 changes.append(change)
         return changes
 
     def _elect(
-        self, partition: Partition, rules: Rules, *, isr: Sequence[int] | None = None, lost: Collection[int] = ()
+        self,
+        partition: Partition,
+        rules: Rules,
+        *,
+        isr: Sequence[int] | None = None,
+        lost: Collection[int] = (),
+        last_leader: int | None = None,
     ) -> elections.Outcome:
-        outcome = elections.elect(partition, rules, isr=isr, lost=lost)
+        outcome = elections.elect(partition, rules, isr=isr, lost=lost, last_leader=last_leader)
         if outcome.leader in partition.elr:
             self._runtime.reached.add(Situation.ELIGIBLE_LEADER)
         elif outcome.recovering and not partition.recovering:

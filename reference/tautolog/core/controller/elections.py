@@ -5,7 +5,7 @@ The rules are from KIP-966 and from the model `replication-elr`. If the in-sync 
 replicas that left in the meantime still have all committed records. They are the eligible leader replicas (`elr`).
 
 The next leader is a live in-sync replica, or else a live eligible replica. If there is neither, the last
-leader may lead again when it comes back. If the topic permits an unclean election, any other live replica can lead,
+leader may lead again when it comes back, unless its disk was replaced (`heir`). If the topic permits an unclean election, any other live replica can lead,
 and committed records may be lost.
 """
 
@@ -45,6 +45,7 @@ def elect(
     isr: Sequence[int] | None = None,
     replicas: Sequence[int] | None = None,
     lost: Collection[int] = (),
+    last_leader: int | None = None,
 ) -> Outcome:
     """Return the new state of a partition when its in-sync replicas become `isr` and its replicas become `replicas`.
 
@@ -64,7 +65,7 @@ def elect(
     if leader != NO_LEADER:
         return Outcome(leader, [leader], _eligible(partition, [leader], targets, rules, lost), partition.recovering)
     # No live replica is known to have all committed records. The last leader had them all, unless its crash has taken some.
-    last = partition.last_known_elr
+    last = partition.last_known_elr if last_leader is None else [last_leader]
     if not members and not elr and len(last) == 1 and last[0] in targets and rules.active(last[0]):
         return Outcome(last[0], last, [], recovering=True)
     if rules.unclean:
@@ -72,6 +73,20 @@ def elect(
         if leader != NO_LEADER:
             return Outcome(leader, [leader], [], recovering=True)
     return Outcome(NO_LEADER, members, elr, partition.recovering)
+
+
+def heir(partition: Partition, emptied: int, active: Callable[[int], bool]) -> int | None:
+    """Return the replica that counts as the last leader in place of one that has a new disk, or None if nothing changes.
+
+    An empty leader would make the others delete all their records. They may lack the newest ones, but each of them is a better choice.
+    """
+    last = [
+        node for node in (partition.leader, *partition.isr, *partition.last_known_elr) if node in partition.replicas
+    ]
+    if last[:1] != [emptied] or set(partition.isr) - {emptied}:
+        return None
+    others = (node for node in partition.replicas if node != emptied and node not in partition.adding)
+    return min(others, key=lambda node: (node not in partition.elr, not active(node)), default=None)
 
 
 def _from(members: list[int], partition: Partition, targets: list[int], rules: Rules) -> int:
@@ -103,6 +118,7 @@ def change_record(
     replicas: list[int] | None = None,
     adding: list[int] | None = None,
     removing: list[int] | None = None,
+    last_leader: int | None = None,
 ) -> PartitionChangeRecord | None:
     """Return the record for this change, or None if nothing changes.
 
@@ -112,6 +128,8 @@ def change_record(
     new_epoch = replicas is not None and not set(partition.replicas) <= set(replicas)
     if outcome.leader != NO_LEADER:
         last_known = []
+    elif last_leader is not None:
+        last_known = [last_leader]
     elif outcome.isr:
         last_known = partition.last_known_elr
     else:  # the last leader; after a reassignment, it can be another replica that had all committed records

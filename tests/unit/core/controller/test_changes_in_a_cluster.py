@@ -285,6 +285,27 @@ def test_last_replica_leads_again_after_a_reassignment_during_its_shutdown():
     assert elections.change_record(bytes(16), 0, partition, fenced).last_known_elr == [1]
 
 
+@pytest.mark.parametrize("empty_one_is_first", [True, False])
+def test_last_leader_with_a_new_disk_does_not_empty_the_other_replicas(empty_one_is_first):
+    world = ClusterWorld(1, brokers=5, min_insync_replicas=1).start()
+    world.create("orders", factor=2)
+    leader = state(world).leader
+    (follower,) = (node for node in state(world).replicas if node != leader)
+    world.produce(leader, "orders", 0, b"on both replicas")
+    assert world.run(1000, lambda: world.acknowledged.get(("orders", 0)))
+    world.run(2000)
+    world.processes[follower].kill()
+    assert world.run(20_000, lambda: state(world).isr == [leader])
+    world.processes[leader].replace_disk()
+    assert world.run(20_000, lambda: state(world).leader == -1)
+    for node_id in (leader, follower) if empty_one_is_first else (follower, leader):
+        world.processes[node_id].start()
+        world.run(15_000)
+    assert len(state(world).isr) == 2
+    for node_id in (leader, follower):
+        assert world.processes[node_id].broker.replicas.get("orders", 0).log.end_offset == 1
+
+
 def test_cancelled_reassignment_does_not_delete_the_last_leader():
     world = ClusterWorld(3, min_insync_replicas=1).start()
     world.create("orders", factor=1)
