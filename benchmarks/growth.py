@@ -13,10 +13,7 @@ import argparse
 import gc
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 from statistics import fmean
-
-sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 
 from benchmarks.growth_scenarios import SCENARIOS, Scenario, run
 from benchmarks.growth_scenarios.meter import Cost, Profiler, Stopwatch
