@@ -59,7 +59,8 @@ def prepared(kind, configs):
         broker.ask(api_keys.ADD_PARTITIONS_TO_TXN, 3, body)
     elif kind == "quota":  # a byte takes exactly half a millisecond
         entry = quotas.AlterClientQuotasRequestEntryData(
-            [quotas.AlterClientQuotasRequestEntityData("client-id", None)], [quotas.OpData("producer_byte_rate", 2000)]
+            [quotas.AlterClientQuotasRequestEntityData("client-id", None)],
+            [quotas.OpData("producer_byte_rate", 2000.0)],
         )
         broker.ask(api_keys.ALTER_CLIENT_QUOTAS, 1, quotas.AlterClientQuotasRequest([entry]))
     elif kind == "acls":
