@@ -98,7 +98,7 @@ $(READY): pyproject.toml $(LOCK)
 	@echo "setting up $(VENV) (once)"
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	@$(INSTALL) pip
-	@$(INSTALL) --build-constraint $(LOCK) --editable ".[fast,redis,codecs,regex,oauth,schemas,prove,worker,rabbitmq]" --group test --group dev
+	@$(INSTALL) --build-constraint $(LOCK) --editable ".[fast,redis,codecs,regex,oauth,schemas,prove,worker,rabbitmq,postgresql,remote]" --group test --group dev
 	@touch $(READY)
 
 clean:
