@@ -17,6 +17,7 @@ from aiokafka.errors import KafkaError, NoError, TopicAlreadyExistsError, for_co
 from aiokafka.structs import OffsetAndMetadata
 
 from tautolog.worker.errors import UsageError
+from tautolog.worker.message import NULL
 from tautolog.worker.refusals import AnswerError
 
 NEVER_MS = 2**31 - 1
@@ -55,6 +56,7 @@ def producer(bootstrap: str, more: Mapping[str, Any], transactional_id: str | No
     """Create a producer. It is idempotent, and waits for all in-sync replicas."""
     settings = _accepted(AIOKafkaProducer, more)
     settings |= {"acks": "all", "enable_idempotence": True, "max_request_size": MAX_REQUEST_BYTES}
+    settings["value_serializer"] = lambda value: None if value is NULL else value
     return AIOKafkaProducer(bootstrap_servers=bootstrap, transactional_id=transactional_id, **settings)
 
 

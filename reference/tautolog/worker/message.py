@@ -15,6 +15,19 @@ Headers = tuple[tuple[str, bytes], ...]
 _TOPIC_NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 
 
+class _Null(bytes):
+    __slots__ = ()
+
+
+NULL = _Null()
+"""The value for a record that has neither key nor value, which aiokafka refuses. The worker's producers write null for it."""
+
+
+def is_topic_name(name: str) -> bool:
+    """Whether Kafka allows this name."""
+    return _TOPIC_NAME.fullmatch(name) is not None and name not in {".", ".."}
+
+
 class Record(NamedTuple):
     """A record for Kafka.
 
@@ -61,7 +74,7 @@ class Outbox(Revocable):
         """Send a record. Without `partition`, its key decides."""
         if not self._open:
             raise StoreError(REVOKED)
-        if not _TOPIC_NAME.fullmatch(topic) or topic in {".", ".."}:
+        if not is_topic_name(topic):
             raise ValueError(f"{topic!r} is not a valid name of a topic")
         given: set[type] = {type(one) for one in (value, key) if one is not None}
         if given != {bytes}:
