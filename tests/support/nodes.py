@@ -24,10 +24,12 @@ from tautolog.core.node import (
     Reply,
     Report,
     Request,
+    StoreCall,
 )
 from tautolog.core.ports import Instant
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.sim.disk import SimDisk
+from tautolog.sim.object_store import Objects
 from tautolog.sim.stepper import Stepper
 
 CLIENTS = 9000
@@ -130,6 +132,11 @@ class NodeProcess(Stepper):
                 effect.token(effect.message)
             case Call():
                 self.world.carry(self, effect)
+            case StoreCall():
+                outcome = self.world.store.execute(effect.request, self.instant().wall_ms)
+                self.later(
+                    self.world.rng.randint(1, 9), lambda: self.step(self.node.store_answered, effect.number, outcome)
+                )
             case Ready():
                 self.ready = self.kept_data = True
             case Report():
@@ -146,6 +153,7 @@ class Nodes:
         self.without = without
         self.slowest_sync_ms = slowest_sync_ms
         self.moved = 0
+        self.store = Objects()
         self.processes = {n: kind(self, n) for n in range(1, count + 1)}
         self.voters = self._voters(self.processes)
         self.cut = set()

@@ -12,7 +12,8 @@ The field `after` of an effect says which data must be durable before the effect
 to sync files, and one sync can release many effects (group commit). A node that needs to know when data is durable adds a `Synced`
 effect.
 
-A node sends a request to another node with a `Call`. It gets exactly one outcome: an answer or a failure.
+A node sends a request to another node with a `Call`. It gets exactly one outcome: an answer or a failure. A `StoreCall` is
+the same for the object store.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ import attrs
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
+from tautolog.core.store_calls import StoreRequest
 
 METADATA_FOLDER: Final = "__cluster_metadata-0"
 """The folder of the metadata log, its snapshots and the state of the quorum."""
@@ -200,6 +202,16 @@ class Call:
     progress: Any = None
 
 
+@attrs.frozen
+class StoreCall:
+    """A request to the object store. The caller passes its one outcome to `store_answered`, after `timeout_ms` at the latest."""
+
+    number: int
+    request: StoreRequest
+    timeout_ms: int
+    after: Durable = Durable.NOTHING
+
+
 class Answer:
     """The answer of the other node, in this `version`.
 
@@ -248,5 +260,5 @@ class Left:
     after = Durable.DATA
 
 
-Effect: TypeAlias = Reply | Report | Contained | Disconnect | Mute | Synced | Call | Ready | Left
+Effect: TypeAlias = Reply | Report | Contained | Disconnect | Mute | Synced | Call | StoreCall | Ready | Left
 Outcome: TypeAlias = Answer | Failure

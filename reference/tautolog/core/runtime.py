@@ -27,6 +27,7 @@ from tautolog.core.node import (
     Peer,
     Reply,
     Report,
+    StoreCall,
     Synced,
     Token,
 )
@@ -35,6 +36,7 @@ from tautolog.core.problems import Problems
 from tautolog.core.protections import Protection
 from tautolog.core.situations import Situation
 from tautolog.core.slices import Slices
+from tautolog.core.store_calls import StoreOutcome, StoreRequest
 from tautolog.core.timers import Action, Timer, Timers
 from tautolog.core.traffic import Traffic
 
@@ -86,6 +88,7 @@ class Runtime:
         self.traffic: defaultdict[bytes, Traffic] | None = None
         """The totals of each topic id, if the server wants metrics."""
         self._calls: dict[int, Then] = {}
+        self._store_calls: dict[int, Callable[[StoreOutcome], None]] = {}
         self._last_call = 0
 
     def after(self, delay_ms: int, action: Action) -> Timer:
@@ -149,6 +152,12 @@ class Runtime:
         self._calls[self._last_call] = then
         self.outbox.append(Call(self._last_call, to, channel, key, versions, body, timeout_ms, after, client, progress))
 
+    def call_store(self, request: StoreRequest, then: Callable[[StoreOutcome], None], timeout_ms: int) -> None:
+        """Send a request to the object store. `tautolog.core.remote.port` has a method for each kind."""
+        self._last_call += 1
+        self._store_calls[self._last_call] = then
+        self.outbox.append(StoreCall(self._last_call, request, timeout_ms))
+
     # called by the server
 
     def durable(self, now: Instant, mark: Action) -> None:
@@ -166,6 +175,14 @@ class Runtime:
             self._calls.pop(number)(outcome)
         except Exception as error:  # noqa: BLE001  # a failure stays where it happened
             self.recover("the work after the answer of another node", error)
+
+    def store_answered(self, now: Instant, number: int, outcome: StoreOutcome) -> None:
+        """A call to the object store has its outcome."""
+        self.now = now
+        try:
+            self._store_calls.pop(number)(outcome)
+        except Exception as error:  # noqa: BLE001  # a failure stays where it happened
+            self.recover("the work after an answer of the object store", error)
 
     def wake(self, now: Instant) -> None:
         """Run all timers that have expired."""

@@ -52,6 +52,7 @@ from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.voters import Voters
 from tautolog.core.quotas import Quotas
 from tautolog.core.reloading import reloads
+from tautolog.core.remote.port import ObjectStore
 from tautolog.core.repair.repairs import Repairs
 from tautolog.core.repair.scrubber import Scrubber
 from tautolog.core.runtime import LocalToken, Runtime
@@ -107,6 +108,7 @@ class Services(Runtime):
         identity = {"node.id": str(node_id), "broker.id": str(node_id), "process.roles": "broker,controller"}
         self.config = config = BrokerConfig(identity | dict(settings or {}))
         self.metadata = Metadata()
+        self.object_store = ObjectStore(self, config)
         as_voter = VoterEndpoint(CONTROLLERS, *self.node_endpoint)
         if voters is not None and not voters:
             voters = [Voter(node_id, directory_id, [as_voter])]

@@ -34,9 +34,11 @@ from tautolog.core.node import (
     Reply,
     Report,
     Request,
+    StoreCall,
     Synced,
 )
 from tautolog.core.ports import Instant, StorageError, SyncFailed
+from tautolog.core.store_calls import StoreOutcome
 from tautolog.net.durability import SyncedStorage
 from tautolog.net.envelopes import opened
 from tautolog.net.meter import Meter
@@ -77,6 +79,9 @@ class ServedNode(Protocol):
     def answered(self, now: Instant, number: int, outcome: Outcome) -> None:
         """The `Call` with this number has its outcome."""
 
+    def store_answered(self, now: Instant, number: int, outcome: StoreOutcome) -> None:
+        """The `StoreCall` with this number has its outcome."""
+
     def leave(self, now: Instant) -> None:
         """Prepare for a stop. The effect `Left` reports that no other node depends on this one any more."""
 
@@ -96,7 +101,7 @@ class Driver:
 
     `now()` reads the clocks. `say(level, text)` writes a line to the operator's log. `failed(error)` is called once with the error
     that stopped the node, which is also in `failure`. The server sets the functions for the other effects: `disconnect(peer,
-    reason)`, `call(call)`, `ready()` and `left()`.
+    reason)`, `call(call)`, `call_store(call)`, `ready()` and `left()`.
     """
 
     def __init__(
@@ -116,6 +121,7 @@ class Driver:
         self.disconnect: Callable[[Peer, str], None] = lambda _peer, _reason: None
         self.mute: Callable[[Peer, int], None] = lambda _peer, _milliseconds: None
         self.call: Callable[[Call], None] = lambda _call: None
+        self.call_store: Callable[[StoreCall], None] = lambda _call: None
         self.ready: Callable[[], None] = lambda: None
         self.left: Callable[[], None] = lambda: None
         self.meter: Meter | None = None
@@ -184,6 +190,10 @@ class Driver:
     def answered(self, number: int, outcome: Outcome) -> None:
         """Pass the outcome of a call to the node."""
         self._step(self._node.answered, number, outcome)
+
+    def store_answered(self, number: int, outcome: StoreOutcome) -> None:
+        """Pass the outcome of a call to the object store to the node."""
+        self._step(self._node.store_answered, number, outcome)
 
     def progress(self, mark: Any) -> None:
         """Notify the node that the answer to a call arrives in parts."""
@@ -328,6 +338,8 @@ class Driver:
                 self.call(effect)
             elif type(effect) is Synced:
                 marks.append(effect.mark)
+            elif type(effect) is StoreCall:
+                self.call_store(effect)
             elif type(effect) is Ready:
                 self.ready()
             elif type(effect) is Left:

@@ -22,6 +22,7 @@ from tautolog.net.connection import Connection
 from tautolog.net.durability import SyncedStorage
 from tautolog.net.listener import Accept, Limits, Listener
 from tautolog.net.node import Driver, Fsync, Now, Say, ServedNode
+from tautolog.net.store_calls import Backend, StoreCalls
 
 LEAVE_S = 2.0
 """The maximum time that a stop waits for other nodes to take over."""
@@ -57,6 +58,7 @@ class Server:
         now: Now,
         say: Say,
         secured: Secured | None = None,
+        object_store: Backend | None = None,
     ) -> None:
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_exception)
@@ -75,6 +77,9 @@ class Server:
         self._driver.disconnect = self._disconnect
         self._driver.mute = self._mute
         self._driver.call = self._calls.send
+        self._store_calls = object_store and StoreCalls(object_store, self._driver.store_answered)
+        if self._store_calls:
+            self._driver.call_store = self._store_calls.send
         number = itertools.count(1).__next__
         self._listeners = {
             endpoint.name: (Listener(endpoint.name, self._driver, endpoint.limits, number), endpoint)
@@ -114,6 +119,8 @@ class Server:
                 listener.abort()
         self._driver.close()
         self._calls.close()
+        if self._store_calls:
+            self._store_calls.close()
         self._storage.close()
         return error
 

@@ -53,6 +53,7 @@ class Cluster:
         discovery: bool = False,
     ) -> None:
         self.world = world
+        self.store = world.store
         self._make_broker = make_broker
         names = [f"broker-{number}" for number in range(1, brokers + 1)] if isinstance(brokers, int) else brokers
         ids = {name: node_id for node_id, name in enumerate(names, 1)}

@@ -26,6 +26,7 @@ from tautolog.sim.disk import ROOT, SimDisk
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.inodes import File
 from tautolog.sim.machine import Machine
+from tautolog.sim.object_store import SimBackend, SimStore
 from tautolog.sim.process import NodeFailed, Process, State
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.steps import BrokenInvariant
@@ -49,6 +50,7 @@ class ServerProcess(Process):
         make: Callable[[SimDisk, ServerProcess], Any],
         *,
         fsync: Fsync = Fsync.ALWAYS,
+        store: SimStore | None = None,
     ) -> None:
         super().__init__(machine, name, ServerProcess._serve)
         self.listeners = listeners
@@ -67,6 +69,7 @@ class ServerProcess(Process):
         self.found_voters: dict[int, Address] = {}
         """The result of that search, from the data directory."""
         self._make = make
+        self._store = store
         self._limits = self.site.choices.stream(f"disk/{self.host}/limits")
         self._complete_in: str | None = None  # the boot in which the cluster last knew this broker's data
         self._stopped_cleanly = False
@@ -127,7 +130,10 @@ class ServerProcess(Process):
             return StorageError(str(refusal))
         self.node = self._make(self.disk, self)
         endpoints = [self.adapt(self.node, endpoint(name, port), self.report) for name, port in self.listeners.items()]
-        server = Server(self.node, self.disk, endpoints, fsync=self.fsync, now=self.instant, say=self.report)
+        store = self._store and SimBackend(self._store, self.loop)
+        server = Server(
+            self.node, self.disk, endpoints, fsync=self.fsync, now=self.instant, say=self.report, object_store=store
+        )
         self.server = server
         server.driver.stops_on_bugs = True
         if isinstance(self.node, Broker) and self.disk.storage is not None:

@@ -23,6 +23,7 @@ from tautolog.sim.clients.logins import Login
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.machine import Site
+from tautolog.sim.object_store import SimStore
 from tautolog.sim.process import Process
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.server_process import ServerProcess
@@ -34,6 +35,8 @@ class World(Site):
     def __init__(self, choices: Choices) -> None:
         super().__init__(choices)
         self.processes: dict[str, Process] = {}
+        self.store = SimStore(self)
+        """The object store of each broker that has a `remote.storage.url`."""
         self.observers: set[str] = set()
         """The machines that no fault cuts off."""
         self.login_of: Callable[[ClientProcess], Login | None] = lambda _process: None
@@ -64,7 +67,7 @@ class World(Site):
                 observer(process, node)
             return node
 
-        process = ServerProcess(self.machine(host or name), name, listeners, observed, fsync=fsync)
+        process = ServerProcess(self.machine(host or name), name, listeners, observed, fsync=fsync, store=self.store)
         self.add(process)
         return process
 

@@ -416,6 +416,7 @@ log.damage.discard|works|list|||low|cluster|internal
 log.scrub.bytes.per.second|works|long|2097152|0..|low|cluster|internal
 log.scrub.interval.ms|works|long|21600000|1..|low|cluster|internal
 allow.anonymous.listeners|works|list|||medium|static|internal
+remote.storage.url|works|string|~||medium|static|internal
 first.user.name|works|string|~||medium|static|internal
 first.user.password|works|password|~||medium|static|internal
 delegation.token.secret.key|refused delegation-tokens|password|~||medium

@@ -52,6 +52,7 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
     "disk.reserve.bytes": "unit/net/test_reserve.py::test_config_sets_the_size",
     "disk.stall.timeout.ms": "simulation/core/test_bad_disks.py::test_stall_timeout_is_a_config",
     "errors.deadletterqueue.auto.create.topics.enable": "unit/core/share/test_share_dead_letters.py::test_broker_creates_the_topic_if_it_may",
+    "remote.storage.url": "simulation/sim/test_object_store.py::test_calls_fail_without_an_address",
     "fetch.max.bytes": "unit/core/api/test_fetch.py::test_broker_config_limits_the_size_of_a_fetch",
     "group.consumer.max.size": "unit/core/groups/test_consumer_groups.py::test_full_group_refuses_members",
     "group.consumer.migration.policy": "unit/core/groups/test_consumer_groups.py::test_migration_policy_can_forbid_the_change",

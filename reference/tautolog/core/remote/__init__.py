@@ -1,0 +1,1 @@
+"""Tiered storage: old segments of a topic in an object store."""

@@ -1,0 +1,107 @@
+"""A broker's calls to the simulated object store: each has one outcome, and each fault does what it says."""
+
+import pytest
+
+from tautolog.core.store_calls import NotFound, StoreFailure
+from tautolog.net.store_calls import MOST_OTHERS
+from tautolog.sim.choices import Seeded
+from tautolog.sim.cluster import Cluster
+from tautolog.sim.object_store import URL, Trouble
+from tautolog.sim.world import World
+
+ALL = 1_000_000
+
+
+class OneBroker:
+    def __init__(self, world, url=URL):
+        self.world = world
+        cluster = Cluster(world, 1, {"remote.storage.url": url} if url else {})
+        cluster.start()
+        self.process = cluster.brokers[0]
+
+    def begin(self, method, *arguments, **options):
+        """Return the list that gets the outcome."""
+        outcomes = []
+        call = getattr(self.process.node.object_store, method)
+        step = self.process.server.driver.step
+        self.process.loop.call_now(step, lambda _now: call(*arguments, outcomes.append, **options))
+        return outcomes
+
+    def call(self, method, *arguments, **options):
+        outcomes = self.begin(method, *arguments, **options)
+        assert self.world.run_for(60_000, lambda: bool(outcomes))
+        return outcomes[0]
+
+
+@pytest.fixture
+def world():
+    with World(Seeded(1)) as world:
+        yield world
+
+
+def test_objects_are_stored_read_listed_and_deleted(world):
+    broker = OneBroker(world)
+    keys = [f"top/{name}/{number:02}" for name in "ab" for number in range(15)]
+    assert [broker.call("put", key, b"0123456789") for key in [*keys, "topic/a"]] == [None] * 31
+    assert [broker.call("get", keys[0], *part) for part in ((2, 3), (8, 5), (10, 1), (7, None))] == [
+        b"234",
+        b"89",
+        b"",
+        b"789",
+    ]
+    assert broker.call("list_folders", "top") == ["a", "b"]
+    listed, more = [], True
+    while more:
+        objects, more = broker.call("list_objects", "top", listed[-1] if listed else "")
+        listed += [one.key for one in objects]
+    assert listed == keys
+    assert broker.call("delete", [keys[0], "never/stored"]) is None
+    assert isinstance(broker.call("get", keys[0], 0, None), NotFound)
+
+
+def test_calls_fail_without_an_address(world):
+    assert "remote.storage.url" in OneBroker(world, url="").call("put", "key", b"").text
+    assert "key" not in world.store.data
+
+
+@pytest.mark.parametrize(
+    ("kind", "stored"), [("refused", False), ("dropped", False), ("failed", True), ("unanswered", True)]
+)
+def test_failure_does_not_say_whether_the_object_is_stored(world, kind, stored):
+    broker = OneBroker(world)
+    world.store.troubles.append(Trouble(**{kind: ALL}))
+    assert isinstance(broker.call("put", "key", b"", timeout_ms=500), StoreFailure)
+    assert ("key" in world.store.data) is stored
+
+
+def test_upload_arrives_after_its_sender_has_given_up_and_died(world):
+    broker = OneBroker(world)
+    world.store.troubles.append(Trouble(late=ALL, late_ms=60_000))
+    assert isinstance(broker.call("put", "key", b""), StoreFailure)
+    broker.process.kill()
+    assert "key" not in world.store.data
+    assert world.run_for(60_000, lambda: "key" in world.store.data)
+
+
+def test_slow_answer_after_the_timeout_is_no_second_outcome(world):
+    broker = OneBroker(world)
+    world.store.troubles.append(Trouble(slow_ms=3000))
+    outcomes = broker.begin("put", "key", b"", timeout_ms=1)
+    world.run_for(3100)
+    assert [type(one) for one in outcomes] == [StoreFailure]
+    assert "key" in world.store.data
+
+
+def test_few_uploads_run_at_once_and_reads_do_not_wait_for_them(world):
+    broker = OneBroker(world)
+    sent = []
+    world.store.on_request.append(lambda _host, request: sent.append(request))
+    world.store.troubles.append(Trouble(dropped=ALL))
+    uploads = [broker.begin("put", f"key-{number}", b"", timeout_ms=1000) for number in range(20)]
+    world.run_for(100)
+    assert len(sent) == MOST_OTHERS
+    world.store.troubles.clear()
+    assert isinstance(broker.call("get", "key", 0, 1), NotFound)
+    assert not any(uploads)
+    world.run_for(1000)
+    assert all(len(outcomes) == 1 for outcomes in uploads)
