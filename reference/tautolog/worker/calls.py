@@ -12,8 +12,11 @@ import types
 from collections.abc import Callable, Generator
 from concurrent.futures import Executor, Future
 from contextvars import copy_context
+from functools import partial
 from typing import Any
 
+from tautolog.worker.message import Message
+from tautolog.worker.steps import through
 from tautolog.worker.subscription import Subscription
 
 
@@ -28,12 +31,16 @@ class Failed(Exception):  # noqa: N818  # the result of a run
 
 
 @types.coroutine
-def call(subscription: Subscription, argument: object, threads: Executor) -> Generator[Any, Any, None]:
-    """Run the handler to its end. If it returns something to wait for, wait for that, too."""
+def call(subscription: Subscription, messages: list[Message], threads: Executor) -> Generator[Any, Any, None]:
+    """Run the handler to its end, inside its inner steps. If it returns something to wait for, wait for that, too."""
     run = copy_context().run
+    argument = list(messages) if subscription.batch else messages[0]
     try:
-        if subscription.is_async:
-            coroutine: Any = run(subscription.handler, argument)
+        if subscription.inner:
+            last = partial(_innermost, subscription, argument, threads)
+            coroutine: Any = run(through, subscription.inner, list(messages), last)
+        elif subscription.is_async:
+            coroutine = run(subscription.handler, argument)
         else:
             coroutine = _in_thread(threads, subscription.handler, argument)
         step = coroutine.send
@@ -59,6 +66,20 @@ def call(subscription: Subscription, argument: object, threads: Executor) -> Gen
             raise
         except BaseException as error:  # noqa: BLE001  # the task throws it, and it is for the handler
             step, value = coroutine.throw, error
+
+
+async def _innermost(subscription: Subscription, argument: object, threads: Executor) -> None:
+    """Run the handler to its end, and raise its own error, because steps want to see that."""
+    handler = subscription.handler
+    try:
+        result: Any = handler(argument) if subscription.is_async else _in_thread(threads, handler, argument)
+        while (rest := _rest(result)) is not None:
+            result = await rest
+    except Failed as failed:
+        error = failed.error
+    else:
+        return
+    raise error
 
 
 async def _in_thread(threads: Executor, handler: Callable[[Any], object], argument: object) -> object:

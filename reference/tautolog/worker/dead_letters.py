@@ -117,7 +117,12 @@ def reason(error: BaseException) -> str:
         text = str(error)
     except BaseException:  # noqa: BLE001  # `__str__` is code of the user
         text = "(its text cannot be read)"
-    return escaped(f"{type(error).__name__}: {text[:LONGEST_REASON]}".replace("\n", " "))[:LONGEST_REASON]
+    return one_line(f"{type(error).__name__}: {text[:LONGEST_REASON]}")
+
+
+def one_line(text: str) -> str:
+    """Make a reason of any text."""
+    return escaped(text[:LONGEST_REASON].replace("\n", " "))[:LONGEST_REASON]
 
 
 class DeadLetters:

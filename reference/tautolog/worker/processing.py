@@ -9,9 +9,10 @@ import asyncio
 import logging
 import random
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
 from contextlib import contextmanager
+from functools import partial
 
 import attrs
 from aiokafka.errors import KafkaError
@@ -21,13 +22,14 @@ from tautolog.worker.assigned import Assigned, Job
 from tautolog.worker.calls import Failed, call
 from tautolog.worker.counters import Counters
 from tautolog.worker.crashes import Crashes
-from tautolog.worker.dead_letters import ID_HEADER, DeadLetters, reason
+from tautolog.worker.dead_letters import ID_HEADER, DeadLetters, one_line, reason
 from tautolog.worker.errors import Reject, Retry
 from tautolog.worker.ids import Claim, Ids, id_in_header, identify, key_of_copy
 from tautolog.worker.message import Message, Outbox, names
 from tautolog.worker.offsets import to_ranges
 from tautolog.worker.options import Guarantee
 from tautolog.worker.retries import FIRST_RUN, Pending
+from tautolog.worker.steps import NotNow, Unfit, through
 from tautolog.worker.store import (
     DeadLetter,
     LeaseLost,
@@ -141,7 +143,8 @@ class Processor:
                 raise Revoked
             crashes.running += 1
             try:
-                if self._plain and partition.token is None and not _may_have_ids(partition, messages):
+                plain = self._plain and partition.token is None and not partition.subscription.outer
+                if plain and not _may_have_ids(partition, messages):
                     await self._call(job, messages)
                     self._counters.finished += len(messages)
                 else:
@@ -155,8 +158,32 @@ class Processor:
             return await self._fail(job, _restored(messages), pending.attempt, failed.error)
         except _Committed as committed:
             return await self._give_up_refused(job, _restored(messages), pending.attempt, committed)
+        except Unfit as unfit:
+            return await self._leave_out(job, _restored(messages), pending.attempt, unfit.reasons)
+        except NotNow as not_now:
+            due = asyncio.get_running_loop().time() + not_now.seconds
+            partition.pending |= dict.fromkeys(offsets, attrs.evolve(pending, due=due))
+            return messages
         partition.offsets.finish(offsets)
         return []
+
+    async def _leave_out(
+        self, job: Job, messages: list[Message], attempt: int, reasons: Mapping[Message, str]
+    ) -> list[Message]:
+        """Make dead letters of the messages that must not run. Return those that are left: the others are due at once."""
+        partition = job.partition
+        left = []
+        for message in messages:
+            if message in reasons:
+                why = one_line(reasons[message])
+                log.error("%s is a dead letter: %s", names([message]), why)
+                letter = DeadLetter(partition.subscription.dead_letter, attempt, why)
+                partition.pending[message.offset] = Pending(letter=letter)
+                if not await self._write_dead_letter(partition, message):
+                    continue
+                job.together = False  # its letter waits, and the handler must not get it
+            left.append(message)
+        return left
 
     async def _fail(self, job: Job, messages: list[Message], attempt: int, error: BaseException) -> list[Message]:
         """Plan the next run of failed messages, and return them. If there is none, write the dead letter."""
@@ -206,11 +233,16 @@ class Processor:
         return left
 
     async def _handle(self, job: Job, messages: list[Message], attempt: int) -> None:
-        """Call the handler for the messages that are not finished."""
+        """Run the outer steps, and inside them the handler."""
         partition = job.partition
         for message in messages:
             message.attempt = attempt
             message.token = partition.token
+        await through(partition.subscription.outer, messages, partial(self._call_unfinished, job, messages))
+
+    async def _call_unfinished(self, job: Job, messages: list[Message]) -> None:
+        """Call the handler for the messages that are not finished."""
+        partition = job.partition
         with recorded(self._history, messages):
             found = identify(partition, messages) if _may_have_ids(partition, messages) else None
             if not found:
@@ -288,7 +320,7 @@ class Processor:
         """Call the handler. A run that the worker has cancelled has no result, even if the handler returns."""
         subscription, runner = job.partition.subscription, job.runner
         try:
-            await call(subscription, list(messages) if subscription.batch else messages[0], self._threads)
+            await call(subscription, messages, self._threads)
         except Failed:
             if runner.task.cancelling():
                 await runner.end_if_dismissed()

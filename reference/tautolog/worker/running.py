@@ -19,6 +19,7 @@ from tautolog.core.errors import ErrorCode
 from tautolog.history.file import HistoryFile
 from tautolog.history.operations import Operations
 from tautolog.worker import kafka, settings, topics
+from tautolog.worker.chain import composed
 from tautolog.worker.cluster import Cluster
 from tautolog.worker.counters import Counters
 from tautolog.worker.errors import UsageError, WorkerError
@@ -58,6 +59,7 @@ async def run(options: Options, stopping: asyncio.Event, ready: Callable[[str], 
         history = open_history(options, resources)
         resources.enter_context(stopped_by_signals(stopping))
         await connect(lambda: prepare_topics(options), f"Kafka at {options.bootstrap} is not available", stopping)
+        options = await resources.enter_async_context(composed(options))
         while not stopping.is_set():
             membership = Membership(options, store, threads, counters, history, stopping, unbatched)
             announcing = asyncio.create_task(announce(options, membership, ready))

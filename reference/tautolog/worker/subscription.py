@@ -12,6 +12,7 @@ import attrs
 from tautolog.worker.errors import UsageError
 from tautolog.worker.message import Message
 from tautolog.worker.retries import RetryPolicy
+from tautolog.worker.steps import Step
 
 Handler = Callable[[Any], Awaitable[None] | None]
 
@@ -21,6 +22,7 @@ class Subscription:
     """One topic and the handler of its messages. The fields are the arguments of `Worker.on`.
 
     `is_async` is True if the handler is an async function. A plain function runs in a thread, so that it may block.
+    `outer` and `inner` are the steps around each run, which `chain.py` adds.
     """
 
     topic: str
@@ -29,6 +31,8 @@ class Subscription:
     dead_letter: str
     batch: int | None = None
     id: Callable[[Message], object] | None = None
+    outer: tuple[Step, ...] = ()
+    inner: tuple[Step, ...] = ()
     is_async: bool = attrs.field(init=False)
 
     @is_async.default
