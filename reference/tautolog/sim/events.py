@@ -17,6 +17,7 @@ from tautolog.core.node import METADATA_FOLDER, Peer, Request
 from tautolog.core.partition.partition import Partition
 from tautolog.core.quorum.state import NOBODY, ElectionState
 from tautolog.core.situations import Situation
+from tautolog.core.store_calls import Delete, Get, Put, StoreRequest
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.sim.network import Pipe
 from tautolog.sim.server_process import ServerProcess
@@ -79,7 +80,13 @@ _OF_BROKERS: Final = {
     "share-record": "a share coordinator has written a record",
 }
 
-EVENTS: Final = frozenset([*_OF_DISKS, *_OF_BROKERS, *map(str, Situation), *_SENT.values(), *_HANDLED.values()])
+_STORE_ASKED: Final[dict[type, str]] = {Put: "uploading", Get: "remote-read", Delete: "remote-deletion"}
+_STORE_CHANGED: Final[dict[type, str]] = {Put: "uploaded"}
+_OF_STORE: Final = (*_STORE_ASKED.values(), *_STORE_CHANGED.values())
+
+EVENTS: Final = frozenset(
+    [*_OF_DISKS, *_OF_BROKERS, *_OF_STORE, *map(str, Situation), *_SENT.values(), *_HANDLED.values()]
+)
 """All names. `sent:end-txn` is a request on its way from the peer, and `handled:end-txn` is the step that has handled it."""
 
 
@@ -89,6 +96,8 @@ def observe(world: World, wanted: Collection[str], notify: Notify) -> None:
     It is called in the middle of a step, so it must not change the world.
     """
     world.network.observers.append(partial(_request_sent, wanted, notify))
+    world.store.on_request.append(partial(_store_used, _STORE_ASKED, wanted, notify))
+    world.store.on_executed.append(partial(_store_used, _STORE_CHANGED, wanted, notify))
 
     def created(process: ServerProcess, node: Any) -> None:
         if isinstance(node, Broker):
@@ -105,6 +114,13 @@ def _request_sent(wanted: Collection[str], notify: Notify, pipe: Pipe, data: byt
     # A request begins with its length and its key. The rest of a large one may look like that, which only triggers a fault early.
     if pipe.to_listener and len(data) > 5 and not data[4] and (name := _SENT.get(data[5], "")) in wanted:
         notify(name, Occurrence(pipe.link.target, pipe.link.source))
+
+
+def _store_used(
+    names: dict[type, str], wanted: Collection[str], notify: Notify, host: str, request: StoreRequest
+) -> None:
+    if (name := names.get(type(request), "")) in wanted:
+        notify(name, Occurrence(host))
 
 
 def _disk_called(host: str, wanted: Collection[str], notify: Notify, call: str, path: str) -> None:

@@ -24,6 +24,7 @@ from tautolog.sim.disk import Operation
 from tautolog.sim.disk_faults import DiskFault
 from tautolog.sim.machine import Machine
 from tautolog.sim.network import Link
+from tautolog.sim.object_store import Trouble
 from tautolog.sim.process import Process, State
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.server_process import ServerProcess
@@ -435,6 +436,19 @@ def _misdirect(world: World, fault: Fault) -> None:
         damage.misdirect_last_write(machine.disk, fault.at_ms)
 
 
+# the object store, as one machine sees it
+
+
+def _store(values: Callable[[int], dict[str, int]]) -> tuple[Act, Act]:
+    def trouble(world: World, fault: Fault) -> Trouble:
+        return Trouble(_machine(world, fault).host, **values(fault.amount))
+
+    return (
+        lambda world, fault: world.store.troubles.append(trouble(world, fault)),
+        lambda world, fault: world.store.troubles.remove(trouble(world, fault)),
+    )
+
+
 _KINDS: Final = (
     # name, layer, meaning, begin, end, amounts, durations
     Kind("latency", "network", "`amount` ms more, and as much jitter", _latency, _end_latency, (1, 400)),
@@ -495,6 +509,30 @@ _KINDS: Final = (
          (0, 1 << 40), (0, 0)),
     Kind("bit-rot-on-read", "disk", "`amount` reads of logs have one bit flipped", _rot_reads, _end_disk_errors, (1, 5)),
     Kind("misdirected-write", "disk", "`amount` appends to logs land in the wrong place", _misdirect, _end_disk_errors, (1, 3)),
+    Kind(
+        "store-down", "store", "the object store refuses each request of the machine",
+        *_store(lambda _: {"refused": 1_000_000}),
+    ),
+    Kind(
+        "store-silent", "store", "no request of the machine reaches the object store, and none is answered",
+        *_store(lambda _: {"dropped": 1_000_000}),
+    ),
+    Kind(
+        "store-slow", "store", "each request to the object store takes up to `amount` ms longer",
+        *_store(lambda amount: {"slow_ms": amount}), (10, 5_000),
+    ),
+    Kind(
+        "store-errors", "store", "`amount` percent of the requests fail before their effect, and as many of the others after it",
+        *_store(lambda amount: {"refused": 10_000 * amount, "failed": 10_000 * amount}), (5, 60),
+    ),
+    Kind(
+        "store-lost-answers", "store", "`amount` percent of the requests have their effect, but no answer",
+        *_store(lambda amount: {"unanswered": 10_000 * amount}), (5, 100),
+    ),
+    Kind(
+        "store-late-writes", "store", "each upload and each deletion fails, but has its effect up to `amount` ms later",
+        *_store(lambda amount: {"late": 1_000_000, "late_ms": amount}), (100, 30_000),
+    ),
 )  # fmt: skip
 
 FAULTS: Final = {kind.name: kind for kind in _KINDS}

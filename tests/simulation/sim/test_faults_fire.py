@@ -3,6 +3,7 @@
 import pytest
 
 from support.sim_lab import BROKER, Lab
+from support.store_user import OneBroker
 from tautolog.core.errors import ErrorCode
 from tautolog.core.ports import StorageError
 from tautolog.net.node import Fsync
@@ -491,6 +492,31 @@ def test_change_of_the_voters_is_known_to_all_controllers():
     apply(world, Fault(0, "add-voter", ("b",)))
     world.run_for(2000)
     assert [broker.node.quorum.voters.ids for broker in brokers] == [[1, 2, 3]] * 3
+
+
+STORE_FAULTS = {
+    # kind: amount, the text of the failure, whether the object is stored by then, and whether it is stored later
+    "store-down": (0, "refuses", False, False),
+    "store-silent": (0, "no answer", False, False),
+    "store-slow": (20_000, "no answer", False, True),
+    "store-errors": (100, "refuses", False, False),
+    "store-lost-answers": (100, "no answer", True, True),
+    "store-late-writes": (20_000, "has ended", False, True),
+}
+
+
+@covers(*STORE_FAULTS)
+@pytest.mark.parametrize("kind", STORE_FAULTS)
+def test_fault_of_the_store_fails_an_upload_until_it_ends(kind):
+    amount, text, at_once, later = STORE_FAULTS[kind]
+    with World(Seeded(1)) as world:
+        broker = OneBroker(world)
+        apply(world, Fault(0, kind, ("broker-1",), 1000, amount))
+        assert text in broker.call("put", "key", b"", timeout_ms=100).text
+        assert ("key" in world.store.data) is at_once
+        world.run_for(20_000)
+        assert ("key" in world.store.data) is later
+        assert broker.call("put", "other", b"", timeout_ms=100) is None
 
 
 def test_every_fault_is_tested():

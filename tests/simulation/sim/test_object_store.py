@@ -2,35 +2,15 @@
 
 import pytest
 
+from support.store_user import OneBroker
 from tautolog.core.store_calls import NotFound, StoreFailure
 from tautolog.net.store_calls import MOST_OTHERS
 from tautolog.sim.choices import Seeded
-from tautolog.sim.cluster import Cluster
-from tautolog.sim.object_store import URL, Trouble
+from tautolog.sim.events import observe
+from tautolog.sim.object_store import Trouble
 from tautolog.sim.world import World
 
 ALL = 1_000_000
-
-
-class OneBroker:
-    def __init__(self, world, url=URL):
-        self.world = world
-        cluster = Cluster(world, 1, {"remote.storage.url": url} if url else {})
-        cluster.start()
-        self.process = cluster.brokers[0]
-
-    def begin(self, method, *arguments, **options):
-        """Return the list that gets the outcome."""
-        outcomes = []
-        call = getattr(self.process.node.object_store, method)
-        step = self.process.server.driver.step
-        self.process.loop.call_now(step, lambda _now: call(*arguments, outcomes.append, **options))
-        return outcomes
-
-    def call(self, method, *arguments, **options):
-        outcomes = self.begin(method, *arguments, **options)
-        assert self.world.run_for(60_000, lambda: bool(outcomes))
-        return outcomes[0]
 
 
 @pytest.fixture
@@ -105,3 +85,13 @@ def test_few_uploads_run_at_once_and_reads_do_not_wait_for_them(world):
     assert not any(uploads)
     world.run_for(1000)
     assert all(len(outcomes) == 1 for outcomes in uploads)
+
+
+def test_requests_are_events_for_faults(world):
+    broker, seen = OneBroker(world), []
+    wanted = ["uploading", "uploaded", "remote-read", "remote-deletion"]
+    observe(world, wanted, lambda name, where: seen.append((name, where.node, "key" in world.store.data)))
+    broker.call("put", "key", b"x")
+    broker.call("get", "key", 0, 1)
+    broker.call("delete", ["key"])
+    assert seen == [(name, "broker-1", name != "uploading") for name in wanted]
