@@ -41,6 +41,12 @@ class LogConfig(NamedTuple):
     min_insync_replicas: int = 1
     flush_messages: int = 2**63 - 1
     flush_ms: int = 2**63 - 1
+    remote_storage_enable: bool = False
+    local_retention_ms: int = -2
+    local_retention_bytes: int = -2
+    remote_log_copy_disable: bool = False
+    remote_copy_lag_ms: int = 0
+    remote_copy_lag_bytes: int = -1
     producer_id_expiration_ms: int = _DAY_MS
     """A setting of the broker. Each log removes its own idle producers."""
 

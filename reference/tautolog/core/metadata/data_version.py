@@ -13,12 +13,12 @@ from tautolog.core.metadata.image import Image
 
 FIRST: Final = 1
 """The version of a directory or a broker that names none."""
-CURRENT: Final = 2
+CURRENT: Final = 3
 FEATURE: Final = "tautolog.data.version"
 
 _SINCE: Final = dict.fromkeys(
     [(0, 3), (1, 0), (2, 0), (3, 2), (4, 0), (5, 2), (9, 0), (12, 0), (14, 0), (15, 0), (17, 2)], FIRST
-)
+) | dict.fromkeys([(11, 0), (18, 0), (19, 0), (22, 0)], 2)
 """Type and version of a metadata record -> the first data version with it. All other records need `CURRENT`.
 
 Add those records here before you increase `CURRENT`.

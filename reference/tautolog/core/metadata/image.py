@@ -1,6 +1,6 @@
 """The state of the cluster, built from the records of the metadata log.
 
-Brokers, topics, partitions, configs, ACLs, quotas, producer ids.
+Brokers, topics, partitions, configs, ACLs, quotas, producer ids, remote segments.
 
 Only `apply` changes the image, one record at a time. So a restart, a snapshot and each other node get the same
 image. The image does not check requests. If a record does not fit the image, Tautolog has a bug.
@@ -8,7 +8,8 @@ image. The image does not check requests. If a record does not fit the image, Ta
 
 from __future__ import annotations
 
-from typing import TypeAlias
+from collections.abc import Iterator
+from typing import Final, TypeAlias
 
 import attrs
 
@@ -30,6 +31,8 @@ from tautolog.core.metadata.records import (
     ProducerIdsRecord,
     QuotaPart,
     RegisterBrokerRecord,
+    RemoteLogRecord,
+    RemoteRemovalRecord,
     RemoveAccessControlEntryRecord,
     RemoveTopicRecord,
     RemoveUserScramCredentialRecord,
@@ -39,6 +42,10 @@ from tautolog.core.metadata.records import (
     UserScramCredentialRecord,
 )
 from tautolog.core.node import Address
+from tautolog.core.remote.segments import RemoteLog
+
+_SEGMENTS_IN_A_RECORD: Final = 50
+_NO_REMOTE_LOG: Final = RemoteLog()
 
 
 @attrs.define(eq=False)
@@ -100,6 +107,7 @@ class Partition:
     adding: list[int] = attrs.field(factory=list)
     directories: list[bytes] = attrs.field(factory=list)
     recovering: bool = False
+    remote: RemoteLog = attrs.field(factory=RemoteLog)
 
 
 @attrs.define(eq=False)
@@ -139,6 +147,8 @@ class Image:
         self.next_producer_id = 0
         """The first producer id that was not given to a broker yet."""
         self.partition_count = 0
+        self.remote_removals: dict[bytes, str] = {}
+        """The id and the name of each topic that may still have objects from before its deletion, or before it switched tiering off."""
 
     def apply(self, record: MetadataRecord) -> None:
         """Apply the next record of the log."""
@@ -177,6 +187,12 @@ class Image:
                 self.next_producer_id = record.next_producer_id
             case ClientQuotaRecord():
                 self._limit(record)
+            case RemoteLogRecord():
+                self._change_remote_log(record)
+            case RemoteRemovalRecord(done=True):
+                self.remote_removals.pop(record.topic_id, None)
+            case RemoteRemovalRecord():
+                self.remote_removals[record.topic_id] = record.name
 
     def copy(self) -> Image:
         """Return an equal image. Later records change only one of them; they share lists, but no record changes a list."""
@@ -204,6 +220,10 @@ class Image:
             records += (
                 partition_record(index, topic.topic_id, partition) for index, partition in enumerate(topic.partitions)
             )
+            for index, partition in enumerate(topic.partitions):
+                if partition.remote != _NO_REMOTE_LOG:
+                    records += _remote_records(topic.topic_id, index, partition.remote)
+        records += (RemoteRemovalRecord(topic_id, name) for topic_id, name in self.remote_removals.items())
         records += (credential for user in self.users.values() for credential in user.values())
         if self.next_producer_id:
             records.append(ProducerIdsRecord(-1, -1, self.next_producer_id))
@@ -294,6 +314,15 @@ class Image:
         if record.leader_recovery_state >= 0:
             partition.recovering = record.leader_recovery_state == 1
 
+    def _change_remote_log(self, record: RemoteLogRecord) -> None:
+        remote = self._topic(record.topic_id).partitions[record.partition_id].remote
+        if record.segments and remote.segments and record.segments[0].base_offset != remote.end_offset:
+            raise InvariantBroken(f"the metadata log has a remote segment that does not begin at {remote.end_offset}")
+        remote.extend(record.segments)
+        remote.start_at(record.start_offset)
+        remote.removed_below_epoch = max(remote.removed_below_epoch, record.removed_below_epoch)
+        remote.unknown_below_epoch = max(remote.unknown_below_epoch, record.unknown_below_epoch)
+
     # brokers
 
     def _register(self, record: RegisterBrokerRecord) -> None:
@@ -338,6 +367,13 @@ class Image:
                 self.configs.pop((record.resource_type, record.resource_name), None)
         else:
             configs[record.name] = record.value
+
+
+def _remote_records(topic_id: bytes, index: int, remote: RemoteLog) -> Iterator[RemoteLogRecord]:
+    epochs = remote.removed_below_epoch, remote.unknown_below_epoch
+    for first in range(0, max(len(remote.segments), 1), _SEGMENTS_IN_A_RECORD):
+        segments = remote.segments[first : first + _SEGMENTS_IN_A_RECORD]
+        yield RemoteLogRecord(topic_id, index, remote.start_offset, segments, *epochs)
 
 
 def partition_record(index: int, topic_id: bytes, partition: Partition) -> PartitionRecord:

@@ -26,6 +26,7 @@ from tautolog.core.metadata.records import (
     PartitionChangeRecord,
     PartitionRecord,
     RegisterBrokerRecord,
+    RemoteLogRecord,
     RemoveAccessControlEntryRecord,
     RemoveTopicRecord,
     UnregisterBrokerRecord,
@@ -51,12 +52,16 @@ class Changes:
     """Type and name of each resource whose configurations changed."""
     brokers: dict[int, None] = attrs.field(factory=dict)
     acls: bool = False
+    remote: dict[TopicIdPartition, None] = attrs.field(factory=dict)
+    """The partitions whose `RemoteLog` changed. After a snapshot, `partitions` has all of them instead."""
 
     def note(self, record: MetadataRecord, image: Image) -> None:
         """Save what a record will change in `image`."""
         match record:
             case PartitionRecord() | PartitionChangeRecord():
                 self.partitions[record.topic_id, record.partition_id] = None
+            case RemoteLogRecord():
+                self.remote[record.topic_id, record.partition_id] = None
             case ConfigRecord():
                 self.configs[record.resource_type, record.resource_name] = None
             case AccessControlEntryRecord() | RemoveAccessControlEntryRecord():

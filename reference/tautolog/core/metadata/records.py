@@ -1,8 +1,8 @@
 """The records of the metadata log, in Kafka's format (KIP-631).
 
 The value of a record has a frame version, the type of the record, its version and its fields. They are the same as
-in Apache Kafka 4.3.0, but only the types that Tautolog writes are here. An unknown type or version raises
-`RecordsError`: a newer Tautolog has written it, and ignoring it would lose metadata.
+in Apache Kafka 4.3.0, but only the types that Tautolog writes are here. The types from 100 on are Tautolog's own.
+An unknown type or version raises `RecordsError`: a newer Tautolog has written it, and ignoring it would lose metadata.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from tautolog.core.records.fields import (
     array,
 )
 from tautolog.core.records.varint import read_unsigned
+from tautolog.core.remote.segments import SEGMENT, RemoteSegment
 
 _FRAME_VERSION: Final = 1
 
@@ -216,6 +217,25 @@ class RemoveAccessControlEntryRecord(NamedTuple):
     acl_id: bytes
 
 
+class RemoteLogRecord(NamedTuple):
+    """A partition has more remote segments, and begins at `start_offset`. The fields are those of `RemoteLog`; its epochs only grow."""
+
+    topic_id: bytes
+    partition_id: int
+    start_offset: int
+    segments: list[RemoteSegment]
+    removed_below_epoch: int = 0
+    unknown_below_epoch: int = 0
+
+
+class RemoteRemovalRecord(NamedTuple):
+    """A topic was deleted or has switched tiered storage off, so its objects must be removed. Or that is `done`."""
+
+    topic_id: bytes
+    name: str
+    done: bool = False
+
+
 MetadataRecord: TypeAlias = (
     RegisterBrokerRecord
     | UnregisterBrokerRecord
@@ -232,6 +252,8 @@ MetadataRecord: TypeAlias = (
     | FeatureLevelRecord
     | ProducerIdsRecord
     | ClientQuotaRecord
+    | RemoteLogRecord
+    | RemoteRemovalRecord
 )
 
 _ENDPOINT: Final = Layout(Endpoint, {"name": STRING, "host": STRING, "port": UINT16, "security_protocol": INT16})
@@ -372,6 +394,16 @@ _LAYOUTS: Final[dict[type, tuple[int, int, Layout[Any]]]] = {
         ),
     ),
     RemoveAccessControlEntryRecord: (19, 0, Layout(RemoveAccessControlEntryRecord, {"acl_id": UUID})),
+    RemoteLogRecord: (
+        100,
+        0,
+        Layout(
+            RemoteLogRecord,
+            {"topic_id": UUID, "partition_id": INT32, "start_offset": INT64, "segments": array(SEGMENT.kind)},
+            {0: ("removed_below_epoch", INT32), 1: ("unknown_below_epoch", INT32)},
+        ),
+    ),
+    RemoteRemovalRecord: (101, 0, Layout(RemoteRemovalRecord, {"topic_id": UUID, "name": STRING, "done": BOOL})),
 }
 _BY_TYPE: Final = {(kind, version): layout for kind, version, layout in _LAYOUTS.values()}
 

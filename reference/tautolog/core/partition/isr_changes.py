@@ -168,7 +168,12 @@ class IsrChanges:
     def _take(self, partition: Partition, data: AlterPartitionResponsePartitionData) -> None:
         """The controller has accepted a proposal. Use the new state before it arrives in the metadata."""
         state = image.Partition(
-            list(partition.replicas), data.isr, data.leader_id, data.leader_epoch, data.partition_epoch
+            list(partition.replicas),
+            data.isr,
+            data.leader_id,
+            data.leader_epoch,
+            data.partition_epoch,
+            remote=partition.remote,
         )
         if partition.leads and data.leader_epoch == partition.leader_epoch:
             partition.update(state, self._runtime.now, self._runtime.without)

@@ -46,6 +46,7 @@ from tautolog.core.records.control import EndMarker, build_end_marker
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Pair, build
 from tautolog.core.records.timestamps import mend
+from tautolog.core.remote.segments import RemoteLog
 from tautolog.core.steps import finish
 from tautolog.core.timers import Action
 
@@ -118,6 +119,7 @@ class Partition:
         "log",
         "node_id",
         "partition_epoch",
+        "remote",
         "replicas",
         "report",
         "sessions",
@@ -140,6 +142,8 @@ class Partition:
         self.topic_id = topic_id
         self.index = index
         self.log = log
+        self.remote = RemoteLog()
+        """The remote segments in the committed metadata. `log` has only the local records."""
         self.node_id = node_id
         self.leader = NO_LEADER_ID
         self.leader_epoch = self.partition_epoch = -1
@@ -168,6 +172,7 @@ class Partition:
 
     def update(self, state: image.Partition, now: Instant, without: frozenset[Protection]) -> None:
         """Apply the state of this partition in the committed metadata (`learn_partition_record` in the model)."""
+        self.remote = state.remote
         if state.partition_epoch <= self.partition_epoch:
             # The answer to a proposal may have brought this state first, but it has no replicas.
             if state.partition_epoch == self.partition_epoch:
@@ -239,7 +244,10 @@ class Partition:
 
     @property
     def log_start_offset(self) -> int:
-        """The first offset that is still readable."""
+        """The first offset that is still readable. With remote segments, `log.start_offset` is only the start of the local ones."""
+        remote = self.remote
+        if remote.segments or remote.start_offset > self.log.start_offset:
+            return remote.start_offset
         return self.log.start_offset
 
     @property

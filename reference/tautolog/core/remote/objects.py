@@ -1,0 +1,154 @@
+"""The content of the objects in the store. Each decoder raises `RecordsError` for bytes that are damaged or of a later version.
+
+A *part* has whole batches as they were in the log, and nothing else. It consists of *chunks*, the units of a read. The checksum of a
+batch covers neither its offset nor its leader epoch, so the index has a checksum for each chunk.
+
+The index object has two sections, so that a read does not load the producers:
+
+    index      magic 4 · version 2 · upload id 16 · chunks 4 · aborted transactions 4 · the chunks · the transactions · crc32c 4
+    producers  a snapshot as in `core/log/producers.py`, which has its own checksum
+
+The objects that describe the bucket are JSON, so that people and other programs can read them.
+"""
+
+from __future__ import annotations
+
+import json
+from bisect import bisect_right
+from itertools import starmap
+from operator import attrgetter
+from struct import Struct
+from typing import Any, Final, NamedTuple
+
+from tautolog.core.log.aborted import Aborted
+from tautolog.core.messages._base import Buffer
+from tautolog.core.records.crc32c import crc32c
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.remote.segments import EpochStart, RemoteSegment
+
+VERSION: Final = 1
+
+_MAGIC: Final = b"TLRS"
+_HEADER: Final = Struct(">4sH16sII")
+_CHUNK: Final = Struct(">qIIIIq")
+_ABORTED: Final = Struct(">qqq")
+_CRC_BYTES: Final = 4
+_END_OFFSET: Final = attrgetter("end_offset")
+
+
+class Chunk(NamedTuple):
+    """Whole batches at `position` in a part. They follow those of the chunk before, and end below `end_offset`."""
+
+    end_offset: int
+    part: int
+    position: int
+    size: int
+    crc: int
+    max_timestamp: int
+
+    def check(self, data: Buffer) -> None:
+        """Raise `RecordsError` unless `data` are the bytes of this chunk."""
+        if len(data) != self.size or crc32c(data) != self.crc:
+            raise RecordsError(f"the {self.size} bytes at position {self.position} have a wrong checksum")
+
+
+class Index(NamedTuple):
+    """The chunks of a segment, and the aborted transactions with records or a marker in it, in the order of their markers.
+
+    A segment ends below the last stable offset, so each of its transactions had ended before the upload, though perhaps after the
+    end of the segment. A transaction that is open in the producer states and is not in `aborted` was committed.
+    """
+
+    chunks: list[Chunk]
+    aborted: list[Aborted]
+
+    def place_of(self, offset: int) -> int:
+        """Return the index of the first chunk that ends after `offset`."""
+        return bisect_right(self.chunks, offset, key=_END_OFFSET)
+
+
+def encode_index(upload_id: bytes, index: Index) -> bytes:
+    """Return the first section of the index object."""
+    header = _HEADER.pack(_MAGIC, VERSION, upload_id, len(index.chunks), len(index.aborted))
+    content = b"".join([header, *starmap(_CHUNK.pack, index.chunks), *starmap(_ABORTED.pack, index.aborted)])
+    return content + crc32c(content).to_bytes(_CRC_BYTES, "big")
+
+
+def decode_index(segment: RemoteSegment, data: Buffer) -> Index:
+    """Decode the first `segment.index_bytes` of the index object."""
+    content, crc = memoryview(data)[:-_CRC_BYTES], int.from_bytes(data[-_CRC_BYTES:], "big")
+    if len(content) < _HEADER.size or crc32c(content) != crc:
+        raise RecordsError("the index has a wrong checksum")
+    magic, version, upload_id, chunks, aborted = _HEADER.unpack_from(content)
+    if (magic, version) != (_MAGIC, VERSION):
+        raise RecordsError(f"the index has version {version}, which is not known here")
+    middle = _HEADER.size + chunks * _CHUNK.size
+    if upload_id != segment.upload_id or len(content) != middle + aborted * _ABORTED.size:
+        raise RecordsError("the index belongs to another segment")
+    return Index(
+        list(starmap(Chunk, _CHUNK.iter_unpack(content[_HEADER.size : middle]))),
+        list(starmap(Aborted, _ABORTED.iter_unpack(content[middle:]))),
+    )
+
+
+class State(NamedTuple):
+    """What a new cluster must know about a partition, besides its segments. `configs` are those that were set on the topic.
+
+    Segments below `start_offset`, and those of a leader epoch below `removed_below_epoch`, wait for their removal.
+    """
+
+    topic: str
+    partitions: int
+    replication_factor: int
+    configs: dict[str, str]
+    start_offset: int
+    removed_below_epoch: int
+
+
+def encode_state(state: State) -> bytes:
+    """Return the content of a state object."""
+    return _sealed(state._asdict())
+
+
+def decode_state(data: Buffer) -> State:
+    """Decode a state object."""
+    try:
+        return State(**_opened(data))
+    except TypeError as error:
+        raise RecordsError(f"it is not the state of a partition: {error}") from None
+
+
+def encode_published(segment: RemoteSegment) -> bytes:
+    """Return the content of the object that says that `segment` was published."""
+    return _sealed(segment._asdict() | {"upload_id": segment.upload_id.hex()})
+
+
+def decode_published(data: Buffer) -> RemoteSegment:
+    """Decode such an object."""
+    fields = _opened(data)
+    try:
+        fields["upload_id"] = bytes.fromhex(fields["upload_id"])
+        fields["epochs"] = list(starmap(EpochStart, fields["epochs"]))
+        return RemoteSegment(**fields)
+    except (KeyError, TypeError, ValueError) as error:
+        raise RecordsError(f"it does not describe a segment: {error}") from None
+
+
+def _checksum(fields: dict[str, Any]) -> int:
+    return crc32c(json.dumps(fields, sort_keys=True).encode())
+
+
+def _sealed(fields: dict[str, Any]) -> bytes:
+    return json.dumps({"version": VERSION, **fields, "crc32c": _checksum(fields)}, sort_keys=True).encode()
+
+
+def _opened(data: Buffer) -> dict[str, Any]:
+    try:
+        fields = json.loads(bytes(data))
+    except (ValueError, RecursionError):
+        raise RecordsError("it is not JSON") from None
+    if not isinstance(fields, dict) or fields.pop("version", None) != VERSION:
+        raise RecordsError("its version is not known here")
+    if fields.pop("crc32c", None) != _checksum(fields):
+        raise RecordsError("it has a wrong checksum")
+    return fields
