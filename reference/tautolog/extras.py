@@ -11,6 +11,8 @@ EXTRAS = {
     "jsonschema": "schemas",
     "jwt": "oauth",
     "pamqp": "rabbitmq",
+    "pydantic": "worker",
+    "pydantic_core": "worker",
     "pytest": "testing",
     "re2": "regex",
     "redis": "redis",

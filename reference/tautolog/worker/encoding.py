@@ -1,0 +1,33 @@
+"""Makes the bytes of a record from a value. `Message[T]` reads them back (`validation.py`)."""
+
+from __future__ import annotations
+
+import attrs
+
+
+def encode(value: object) -> bytes | None:
+    """Bytes and None stay as they are, and text becomes UTF-8. Everything else becomes JSON, by the rules of pydantic.
+
+    >>> from decimal import Decimal
+    >>> encode("tea"), encode({"amount": Decimal("19.90")})
+    (b'tea', b'{"amount":"19.90"}')
+    """
+    if value is None or type(value) is bytes:
+        return value
+    if isinstance(value, bytes | bytearray | memoryview):
+        return bytes(value)
+    if isinstance(value, str):
+        return value.encode()
+    from pydantic_core import PydanticSerializationError, to_json  # noqa: PLC0415  # bytes need no pydantic
+
+    try:
+        return to_json(value, by_alias=True, inf_nan_mode="strings", fallback=_fields)  # JSON has no NaN
+    except PydanticSerializationError as error:
+        raise TypeError(f"a {type(value).__name__} cannot be written as JSON: {error}") from None
+
+
+def _fields(value: object) -> dict[str, object]:
+    kind = type(value)
+    if not attrs.has(kind):
+        raise TypeError(f"a {kind.__name__} cannot be written as JSON: give bytes, or a type that pydantic knows")
+    return {field.alias: getattr(value, field.name) for field in attrs.fields(kind) if field.init}
