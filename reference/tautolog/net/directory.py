@@ -13,11 +13,12 @@ import base64
 import contextlib
 import errno
 import os
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
 from tautolog.core.metadata import data_version
-from tautolog.net.shortened import has_shortened_log
+from tautolog.net import inventory, shortened
 from tautolog.net.system import REAL, System, missing_folders, read_file, write_file
 
 LOCK = ".lock"
@@ -34,7 +35,7 @@ RESERVE = ".reserve"
 """See `tautolog.net.reserve`."""
 OVERHEAD_BYTES = 32 << 10
 """What a write may need beside its bytes: whole blocks, a name, a folder."""
-OWN = frozenset({LOCK, RESERVE, MARKER, REPLACING, CONFIG, PID, LAST_RUN, "lost+found"})
+OWN = frozenset({LOCK, RESERVE, MARKER, REPLACING, CONFIG, PID, LAST_RUN, inventory.FILE, "lost+found"})
 """Names at the root that are not files of the core. `lost+found` is in every new ext4 file system."""
 
 
@@ -156,10 +157,10 @@ def _text(raw: bytes) -> str:
     return base64.urlsafe_b64encode(raw).decode().rstrip("=")
 
 
-def kept_data(root: Path, system: System = REAL) -> bool:
+def kept_data(root: Path, system: System = REAL, say: Callable[[str, str], None] | None = None) -> bool:
     """Whether the directory has all writes of the last run: the run stopped cleanly, or the machine has not restarted since.
 
-    In both cases, a damaged file system may have shortened a log.
+    In both cases, a damaged file system may have shortened or removed a log. `say` gets a level and a line about that.
 
     This also records the start of a new run. The record is durable before the broker writes anything else, so after a power cut the
     next start cannot mistake an earlier run for the last one. If data may be lost, the record says so until the cluster knows it.
@@ -168,10 +169,15 @@ def kept_data(root: Path, system: System = REAL) -> bool:
     last = _last_run(root, system)
     kept = last == CLEAN or (last == up_since and up_since != "")
     try:
-        kept = kept and not has_shortened_log(root, system)
+        folders, incomplete = shortened.survey(root, system)
+        if kept and incomplete and say:
+            more = f" and {len(incomplete) - 1} more partitions" if incomplete[1:] else ""
+            say("error", f"{incomplete[0]}{more}: files are missing or too short, so other replicas lead if they can")
+        kept = kept and not incomplete
         _replace(root, LAST_RUN, up_since if kept else LOST, system)
     except OSError as error:
         raise Refused(f"the data directory {root} cannot be written: {error.strerror}") from None
+    inventory.write(root, system, folders)
     return kept
 
 
@@ -186,6 +192,7 @@ def stopped_cleanly(root: Path, system: System = REAL) -> None:
     """Record that all writes of this run are durable. If that fails, the next start assumes a crash."""
     if _last_run(root, system) != LOST:
         with contextlib.suppress(OSError):
+            inventory.sync(root, system)
             _replace(root, LAST_RUN, CLEAN, system)
 
 

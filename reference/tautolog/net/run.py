@@ -214,7 +214,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
             "log.dirs": str(options.data.absolute()),
         } | options.settings
         voters = _first_voters(options, identity, found)
-        broker = _broker(identity, voters, storage, listeners, settings, kept=kept_data(options.data))
+        broker = _broker(identity, voters, storage, listeners, settings, kept=kept_data(options.data, say=_say))
         _follow_configs(broker, listeners.security)
         limits = _limits(broker, shares.clients)
 

@@ -1,4 +1,4 @@
-"""Finds logs that have lost their synced end, before the broker registers.
+"""Finds logs that have lost their folder or their synced end, before the broker registers.
 
 The recovery of a log finds this, too, but only after the registration. By then the controller trusts the replica. If it became the leader,
 the intact replicas would cut their logs to its end.
@@ -6,22 +6,26 @@ the intact replicas would cut their logs to its end.
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
-from typing import Final
 
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.segment import LOG, file_name
+from tautolog.net import inventory
 from tautolog.net.system import System, read_file
 
-_PARTITION: Final = re.compile(r".+@[\w-]{22}/")
-"""The name of a deleted folder continues after the topic id."""
+
+def survey(root: Path, system: System) -> tuple[list[str], list[str]]:
+    """Return the folders of partitions that have files, and those that have lost records. Raises `OSError` if `root` cannot be listed."""
+    folders = [name for name in inventory.present(root, system) if _has_files(f"{root}/{name}", system)]
+    shortened = [name for name in folders if _is_shortened(f"{root}/{name}", system)]
+    return folders, sorted({*inventory.listed(root, system).difference(folders), *shortened})
 
 
-def has_shortened_log(root: Path, system: System) -> bool:
-    """Whether the log of a partition ends before the recovery point in its checkpoint. Raises `OSError` if `root` cannot be listed."""
-    names = filter(_PARTITION.fullmatch, system.listdir(str(root)))
-    return any(_is_shortened(f"{root}/{name[:-1]}", system) for name in sorted(names))
+def _has_files(folder: str, system: System) -> bool:
+    try:
+        return bool(system.listdir(folder))
+    except OSError:
+        return True  # the log does not open, so it cannot lead
 
 
 def _is_shortened(folder: str, system: System) -> bool:

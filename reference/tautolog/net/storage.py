@@ -31,6 +31,7 @@ from pathlib import Path
 from tautolog.core.messages._base import Buffer
 from tautolog.core.ports import StorageError, StorageFull, SyncFailed
 from tautolog.core.records.crc32c import crc32c
+from tautolog.net import inventory
 from tautolog.net.directory import OWN
 from tautolog.net.system import REAL, System, missing_folders, read_file, write_all, write_file
 from tautolog.net.unsynced import SYNC_THREADS, Unsynced, parent
@@ -294,6 +295,9 @@ class FileStorage:
         self._unsynced.discard_file(target)
         for old in moved:
             self._move(old, target + old[len(path) :])
+        if is_folder:
+            self._note(path, exists=False)
+            self._note(target, exists=True)
         self._unsynced.add_name(target)
         self._name_gone(path)
 
@@ -511,6 +515,11 @@ class FileStorage:
             self._unsynced.add_name(path, levels=1 + len(missing))
         for new in missing:
             self._system.mkdir(new)
+        if missing:
+            self._note(parent(path), exists=True)
+
+    def _note(self, folder: str, *, exists: bool) -> None:
+        inventory.note(Path(self._root), self._system, folder, exists=exists)
 
     def _name_gone(self, path: str) -> None:
         """Note that a name is gone, and remove its folder if that is empty now."""
@@ -519,6 +528,7 @@ class FileStorage:
             with contextlib.suppress(OSError):
                 self._system.rmdir(f"{self._root}/{parent(path)}")
                 self._unsynced.add_name(path, levels=2)
+                self._note(parent(path), exists=False)
 
 
 def final_name(name: str) -> str:

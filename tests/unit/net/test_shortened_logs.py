@@ -1,13 +1,19 @@
-"""A broker whose disk has lost the synced end of a log must not say that it has all its data."""
+"""A broker whose disk has lost a log or its synced end must not say that it has all its data."""
 
+import errno
 import os
+import shutil
+from unittest.mock import Mock
 
 import pytest
 
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.segment import LOG, file_name
 from tautolog.core.partition.folders import DELETED, folder_of
+from tautolog.net import inventory
 from tautolog.net.directory import claim, joined, kept_data, stopped_cleanly
+from tautolog.net.storage import FileStorage
+from tautolog.net.system import REAL
 
 FOLDER = folder_of("orders", bytes(16), 0)
 POINT = Checkpoint(recovery_point=30, segment=20, position=700)
@@ -48,3 +54,57 @@ def test_log_ends_before_its_recovery_point(tmp_path, size):
 )
 def test_no_record_is_missing(tmp_path, size, checkpoint, folder):
     assert kept_data(stopped(tmp_path, size, checkpoint, folder))
+
+
+def run(root, *folders):
+    """Start a broker's storage, and write to these folders."""
+    os.close(claim(root)[1])
+    kept_data(root)
+    joined(root)
+    storage = FileStorage(root)
+    for folder in folders:
+        storage.append(file_name(folder, 0, LOG), b"records")
+    storage.close()
+    return storage
+
+
+@pytest.mark.parametrize("clean", [True, False], ids=["clean stop", "kill"])
+@pytest.mark.parametrize("earlier", [True, False], ids=["of an earlier run", "of the last run"])
+@pytest.mark.parametrize("remove", [shutil.rmtree, lambda folder: (folder / f"{0:020d}{LOG}").unlink()])
+def test_folder_is_missing_or_empty(tmp_path, clean, earlier, remove):
+    run(tmp_path, FOLDER)
+    if earlier:
+        run(tmp_path)
+    remove(tmp_path / FOLDER)
+    if clean:
+        stopped_cleanly(tmp_path)
+    said = []
+    assert not kept_data(tmp_path, say=lambda _, line: said.append(line))
+    assert said == [f"{FOLDER}: files are missing or too short, so other replicas lead if they can"]
+    joined(tmp_path)
+    assert kept_data(tmp_path)
+
+
+@pytest.mark.parametrize("full", [False, True], ids=["listed", "the list cannot be written"])
+@pytest.mark.parametrize(
+    "delete",
+    [lambda disk: disk.rename(FOLDER, FOLDER + DELETED), lambda disk: disk.remove(file_name(FOLDER, 0, LOG))],
+)
+def test_folder_that_the_broker_deletes_is_not_missed(tmp_path, monkeypatch, full, delete):
+    storage = run(tmp_path, FOLDER)
+    with monkeypatch.context() as patch:
+        if full:
+            patch.setattr(inventory, "write_all", Mock(side_effect=OSError(errno.ENOSPC, "full")))
+        delete(storage)
+    assert kept_data(tmp_path)
+
+
+def test_list_does_not_grow_with_deleted_topics(tmp_path, monkeypatch):
+    monkeypatch.setattr(inventory, "COMPACT_BYTES", 500)
+    storage = run(tmp_path, FOLDER)
+    for index in range(1, 100):
+        path = file_name(folder_of("short", bytes(16), index), 0, LOG)
+        storage.append(path, b"records")
+        storage.remove(path)
+    assert (tmp_path / inventory.FILE).stat().st_size < 600
+    assert inventory.listed(tmp_path, REAL) == {FOLDER}

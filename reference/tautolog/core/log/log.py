@@ -152,10 +152,10 @@ class Log:
         """Do all of `opening` now."""
         finish(self.opening(now))
 
-    def opening(self, now: Instant) -> Work:
+    def opening(self, now: Instant, *, replicated: bool = False) -> Work:
         """Recover the log from the files in the folder, and report removed data. After a crash, this may wait for the disk."""
         recovery = Recovery(self._storage, self.folder, self.config, self._report, now)
-        yield from recovery.run()
+        yield from recovery.run(replicated=replicated)
         self._install(recovery.segments)
         self._written = recovery.checkpoint
         self._snapshots = Snapshots(self._storage, self.folder, recovery.snapshots, recovery.checkpoint.snapshot)

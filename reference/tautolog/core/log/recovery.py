@@ -104,8 +104,8 @@ class Recovery:
         self._cut = self._settled = False
         self._states_from = 0  # the producer states contain all batches below this offset
 
-    def run(self) -> Work:
-        """Recover the log. Raises `StorageError` if the disk refuses a call."""
+    def run(self, *, replicated: bool = False) -> Work:
+        """Recover the log. With `replicated`, others can repair it. Raises `StorageError` if the disk refuses a call."""
         names = finish_swaps(self._storage, self._folder, self._storage.list(self._folder))
         if CUTTING_FILE in names:
             for name in names:
@@ -121,6 +121,8 @@ class Recovery:
             self.start_offset = self._start_without_checkpoint(bases[0] if bases else 0, names)
         # The batches after the recovery point change the producers, even if they are below the start.
         needed_from = self.start_offset if known is None else min(self.start_offset, known.segment)
+        if replicated and known is not None and bases and self.start_offset < bases[0] <= known.segment:
+            bases.insert(0, self._replace_first_segments(bases[0], names))
         self._remove_void_snapshots(names)
         yield from self._find_segments(self._usable(bases), names, needed_from)
         yield from self._read_producers(names)
@@ -184,6 +186,21 @@ class Recovery:
             if epochs.load(self._read(EPOCHS_FILE)) and epochs.entries:
                 return epochs.entries[0][1]
         return first_base
+
+    def _replace_first_segments(self, first_base: int, names: list[str]) -> int:
+        """Put an empty segment in the place of missing ones, for a repair. Return its base offset.
+
+        A later start of the log would look like retention. If this replica led, the others would delete the same records.
+        """
+        start = self.start_offset
+        base = max((one for one in offsets_of(names, INDEX) if one <= start), default=start)
+        for suffix in (INDEX, TIMEINDEX):
+            self._storage.remove(file_name(self._folder, base, suffix))
+        names[:] = [name for name in names if name not in {f"{base:020d}{INDEX}", f"{base:020d}{TIMEINDEX}"}]
+        self._storage.append(file_name(self._folder, base, LOG), b"")
+        self._report("error", f"{self._folder}: the files with the offsets {start} to {first_base - 1} are missing")
+        self.suspicions.append(start)
+        return base
 
     def _usable(self, bases: list[int]) -> list[int]:
         """Return the segments to recover. Without its first segment, a log is not used or has lost data."""

@@ -137,6 +137,27 @@ def test_segment_that_has_lost_its_end_gets_it_back(loss):
     assert world.log(world.second).size_bytes == len(intact)
 
 
+@pytest.mark.parametrize("start", [0, 2, 3], ids=["whole", "from a batch", "from inside a batch"])
+@pytest.mark.parametrize("suffixes", [[".log"], [".log", ".index", ".timeindex"]], ids=["log", "with indexes"])
+def test_first_segment_that_is_missing_is_repaired_and_the_others_keep_theirs(start, suffixes):
+    world, _ = filled()
+    victim = world.first
+    for node_id in (victim, world.second, world.third):
+        world.log(node_id).delete_before(start)
+    world.run(100)
+    served = world.fetch(start)
+    disk, (path, _, _) = world.processes[victim].disk, world.place(victim, start)
+    world.restart(victim, meanwhile=lambda: [disk.remove(path.replace(".log", suffix)) for suffix in suffixes])
+    repaired = world.run(3000, lambda: world.said("a log is repaired"))
+    assert world.said(f"the files with the offsets {start} to 7 are missing")
+    assert [world.log(one).start_offset for one in (victim, world.second, world.third)] == [start] * 3
+    if start == 3 and ".index" in suffixes:  # nothing says any more where the first batch began
+        assert (world.fetch(start, victim), len(world.problems(victim))) == (REFUSED, 1)
+    else:
+        assert repaired
+        assert (world.fetch(start, victim), world.problems(victim)) == (served, [])
+
+
 def test_diverging_replica_is_no_copy():
     world = DamagedCluster(brokers=3, replica_lag_time_max_ms=60_000)
     world.write((b"k", b"common"))
