@@ -13,10 +13,10 @@ except ImportError:
     raise ImportError(f"tautolog.worker needs aiokafka: {how_to_install('worker')}") from None
 
 from tautolog.text import escape_record
-from tautolog.worker.errors import Reject, Retry, UsageError, WorkerError
+from tautolog.worker.errors import Reject, Retry, SendError, UsageError, WorkerError
 from tautolog.worker.message import Message
 from tautolog.worker.worker import Worker
 
-__all__ = ["Message", "Reject", "Retry", "UsageError", "Worker", "WorkerError"]
+__all__ = ["Message", "Reject", "Retry", "SendError", "UsageError", "Worker", "WorkerError"]
 
 logging.getLogger("tautolog.worker").addFilter(escape_record)  # the text of a message must not forge a line of the log

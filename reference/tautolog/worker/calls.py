@@ -15,7 +15,7 @@ from contextvars import copy_context
 from functools import partial
 from typing import Any
 
-from tautolog.worker.message import Message
+from tautolog.worker.message import CURRENT_RUN, Message, Outbox
 from tautolog.worker.steps import through
 from tautolog.worker.subscription import Subscription
 
@@ -31,9 +31,12 @@ class Failed(Exception):  # noqa: N818  # the result of a run
 
 
 @types.coroutine
-def call(subscription: Subscription, messages: list[Message], threads: Executor) -> Generator[Any, Any, None]:
+def call(
+    subscription: Subscription, messages: list[Message], threads: Executor, outbox: Outbox
+) -> Generator[Any, Any, None]:
     """Run the handler to its end, inside its inner steps. If it returns something to wait for, wait for that, too."""
     run = copy_context().run
+    run(CURRENT_RUN.set, outbox)
     argument = list(messages) if subscription.batch else messages[0]
     try:
         if subscription.inner:

@@ -1,4 +1,4 @@
-"""The exceptions of the worker: two that a handler raises, and two that `Worker.run` raises."""
+"""The exceptions of the worker: two that a handler raises, one of `Worker.send`, and two that `Worker.run` raises."""
 
 from __future__ import annotations
 
@@ -31,6 +31,10 @@ class Retry(Exception):  # noqa: N818  # a handler writes: raise Retry(after=30)
             if not math.isfinite(value):
                 raise ValueError(f"Retry(after={value}): give a number of seconds")
         self._after = None if value is None else max(value, 0.0)
+
+
+class SendError(Exception):
+    """`Worker.send` could not write a record. The text says why."""
 
 
 class WorkerError(Exception):

@@ -109,6 +109,8 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             store=retrying,
             ids=Ids(retrying, self._leases),
             dead_letters=self._dead_letters,
+            group=options.group,
+            outgoing=options.outgoing,
             guarantee=options.guarantee,
             threads=threads,
             run=self._runners.put,

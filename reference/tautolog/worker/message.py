@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from contextvars import ContextVar
 from typing import Any, NamedTuple
 
+from tautolog.worker.encoding import encode
 from tautolog.worker.errors import Reject
 from tautolog.worker.store.base import REVOKED, DeadLetter, Revocable, StoreError
 
@@ -52,40 +54,61 @@ class Record(NamedTuple):
 
 
 class Outbox(Revocable):
-    """The records that one run of a handler sends. They are written only if the run succeeds."""
+    """The records that one run of a handler sends. They are written only if the run succeeds.
 
-    def __init__(self) -> None:
+    `owner` is the `Outgoing` of the worker. Another worker may have another cluster, so its records do not belong here.
+    """
+
+    def __init__(self, owner: object = None) -> None:
         self.records: list[Record] = []
-        self._open = True
+        self.owner = owner
+        self.open = True
 
     def seal(self) -> None:
         """Refuse all further records."""
-        self._open = False
+        self.open = False
+
+    def add(self, record: Record) -> bool:
+        """Add a record, and return whether the run has taken it."""
+        if self.open:
+            self.records.append(record)
+        return self.open  # read again, because the run may have ended in another thread
 
     def send(
         self,
         topic: str,
-        value: bytes | None = None,
+        value: object = None,
         *,
-        key: bytes | None = None,
+        key: bytes | str | None = None,
         headers: Headers = (),
         partition: int | None = None,
     ) -> None:
         """Send a record. Without `partition`, its key decides."""
-        if not self._open:
+        if not self.open or not self.add(checked_record(topic, value, key, headers, partition)):
             raise StoreError(REVOKED)
-        if not is_topic_name(topic):
-            raise ValueError(f"{topic!r} is not a valid name of a topic")
-        given: set[type] = {type(one) for one in (value, key) if one is not None}
-        if given != {bytes}:
-            raise TypeError("a record needs a value or a key, and both are bytes")
-        pairs = list(headers)
-        if not all(type(name) is str and isinstance(content, bytes | None) for name, content in pairs):
-            raise TypeError("a header of a record is a name and bytes")
-        if partition is not None and (type(partition) is not int or partition < 0):
-            raise ValueError(f"partition={partition!r}: give a number from 0")
-        pairs = [(writable(name), content) for name, content in pairs]
-        self.records.append(Record(topic, {"value": value, "key": key, "headers": pairs, "partition": partition}))
+
+
+CURRENT_RUN: ContextVar[Outbox | None] = ContextVar("tautolog.worker.run", default=None)
+"""The outbox of the run, in its handler and in the tasks that the handler starts."""
+
+
+def checked_record(
+    topic: str, value: object, key: object, headers: Iterable[tuple[str, bytes | None]], partition: int | None
+) -> Record:
+    """Make a record of the arguments of a caller. Raises `TypeError` and `ValueError`."""
+    if not is_topic_name(topic):
+        raise ValueError(f"{topic!r} is not a valid name of a topic")
+    if not isinstance(key, bytes | str | None):
+        raise TypeError(f"the key of a record is bytes or a str, not {type(key).__name__}")
+    if value is None and key is None:
+        raise TypeError("a record needs a value or a key")
+    pairs = list(headers)
+    if not all(type(name) is str and isinstance(content, bytes | None) for name, content in pairs):
+        raise TypeError("a header of a record is a name and bytes")
+    if partition is not None and (type(partition) is not int or partition < 0):
+        raise ValueError(f"partition={partition!r}: give a number from 0")
+    pairs = [(writable(name), content) for name, content in pairs]
+    return Record(topic, {"value": encode(value), "key": encode(key), "headers": pairs, "partition": partition})
 
 
 def writable(name: str) -> str:

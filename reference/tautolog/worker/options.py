@@ -7,6 +7,7 @@ from typing import Any, Literal
 
 import attrs
 
+from tautolog.worker.sending import Outgoing
 from tautolog.worker.subscription import Subscription
 
 Guarantee = Literal["at-least-once", "lease", "inbox", "transactional"]
@@ -29,3 +30,4 @@ class Options:
     history: str | None
     kafka: Mapping[str, Any]
     subscriptions: Mapping[str, Subscription]
+    outgoing: Outgoing

@@ -23,12 +23,14 @@ from tautolog.worker.calls import Failed, call
 from tautolog.worker.counters import Counters
 from tautolog.worker.crashes import Crashes
 from tautolog.worker.dead_letters import ID_HEADER, DeadLetters, one_line, reason
-from tautolog.worker.errors import Reject, Retry
+from tautolog.worker.delivering import Refused
+from tautolog.worker.errors import Reject, Retry, SendError
 from tautolog.worker.ids import Claim, Ids, id_in_header, identify, key_of_copy
-from tautolog.worker.message import Message, Outbox, names
+from tautolog.worker.message import Message, Outbox, Record, names
 from tautolog.worker.offsets import to_ranges
 from tautolog.worker.options import Guarantee
 from tautolog.worker.retries import FIRST_RUN, Pending
+from tautolog.worker.sending import Outgoing, add_ids
 from tautolog.worker.steps import NotNow, Unfit, through
 from tautolog.worker.store import (
     DeadLetter,
@@ -61,6 +63,8 @@ class Processor:
         store: The group's store.
         ids: Finds messages that were already processed at another offset.
         dead_letters: Writes dead letters.
+        group: The consumer group.
+        outgoing: Writes the records that handlers send outside of Kafka's transactions.
         guarantee: The guarantee of the worker.
         threads: Runs handlers that are plain functions.
         run: Called with a job that may run now.
@@ -76,6 +80,8 @@ class Processor:
         store: RetryingStore,
         ids: Ids,
         dead_letters: DeadLetters,
+        group: str,
+        outgoing: Outgoing,
         guarantee: Guarantee,
         threads: Executor,
         run: Callable[[Job], None],
@@ -86,6 +92,8 @@ class Processor:
         self._store = store
         self._ids = ids
         self._dead_letters = dead_letters
+        self._group = group
+        self._outgoing = outgoing
         self._guarantee = guarantee
         self._threads = threads
         self._run = run
@@ -145,7 +153,8 @@ class Processor:
             try:
                 plain = self._plain and partition.token is None and not partition.subscription.outer
                 if plain and not _may_have_ids(partition, messages):
-                    await self._call(job, messages)
+                    if records := await self._call(job, messages):
+                        await self._deliver(records, messages)
                     self._counters.finished += len(messages)
                 else:
                     await self._handle(job, messages, 1)
@@ -262,8 +271,8 @@ class Processor:
         elif self._guarantee == "inbox":
             await self._call_in_transaction(job, claim)
         elif self._guarantee == "transactional":
-            offsets, outbox = [message.offset for message in messages], Outbox()
-            await self._call_with(job, messages, outbox)
+            offsets, outbox = [message.offset for message in messages], Outbox(self._outgoing)
+            await self._call_with(job, messages, outbox, outbox)
             for record in outbox.records:
                 if (
                     record.topic == partition.topic_partition.topic
@@ -271,7 +280,7 @@ class Processor:
                     record.fields["headers"] = [one for one in record.fields["headers"] if one[0] != ID_HEADER]
             partition.finish_with(offsets, outbox.records)
         else:
-            await self._call(job, messages)
+            await self._deliver(await self._call(job, messages), messages)
             if claim.keys:
                 await self._store.save(Progress(ids=list(claim.keys)), {**partition.held, **claim.held})
         self._counters.finished += len(messages)
@@ -287,7 +296,8 @@ class Processor:
             try:
                 async with self._store.transaction(progress, {**partition.held, **claim.held}) as transaction:
                     _raise_if_revoked(partition)  # SQLite lets one transaction wait for the other
-                    await self._call_with(job, claim.messages, transaction)
+                    # The records come first, because a crash after the commit would lose them.
+                    await self._deliver(await self._call_with(job, claim.messages, transaction), claim.messages)
                     called = True
             except StoreUnavailable as error:  # the transaction may have been committed: check that
                 await self._store.wait(error)
@@ -303,30 +313,48 @@ class Processor:
                 raise
             return
 
-    async def _call_with(self, job: Job, messages: list[Message], transaction: object) -> None:
+    async def _call_with(
+        self, job: Job, messages: list[Message], transaction: object, outbox: Outbox | None = None
+    ) -> list[Record]:
         """Call the handler with a transaction, which `Assigned.abandon` revokes at once: a handler may ignore its cancellation."""
         revocable = transaction if isinstance(transaction, Revocable) else None
         for index, message in enumerate(messages):
             message.transaction = transaction if revocable is None else revocable.for_message(index)
         job.partition.transactions[job] = revocable
         try:
-            await self._call(job, messages)
+            return await self._call(job, messages, outbox)
         finally:
             del job.partition.transactions[job]
             if revocable is not None:
                 revocable.seal()
 
-    async def _call(self, job: Job, messages: list[Message]) -> None:
-        """Call the handler. A run that the worker has cancelled has no result, even if the handler returns."""
+    async def _call(self, job: Job, messages: list[Message], outbox: Outbox | None = None) -> list[Record]:
+        """Call the handler, and return its records. A run that the worker has cancelled has no result, even if the handler returns."""
+        outbox = outbox or Outbox(self._outgoing)
         subscription, runner = job.partition.subscription, job.runner
         try:
-            await call(subscription, messages, self._threads)
+            await call(subscription, messages, self._threads, outbox)
         except Failed:
             if runner.task.cancelling():
                 await runner.end_if_dismissed()
             raise
+        finally:
+            outbox.open = False
         if runner.task.cancelling():
             await runner.end_if_dismissed()
+        return outbox.records
+
+    async def _deliver(self, records: list[Record], messages: list[Message]) -> None:
+        """Write the records that the run of these messages has sent."""
+        if not records:
+            return
+        add_ids(records, self._group, _restored(messages))
+        try:
+            await self._outgoing.deliver(records)
+        except Refused as error:
+            raise Failed(Reject(str(error))) from None
+        except SendError as error:
+            raise Failed(error) from None
 
     async def _write_dead_letter(self, partition: Assigned, message: Message) -> list[Message]:
         """Write the dead letter that is pending. If Kafka does not take it now, return the message, so that no task waits."""
@@ -388,8 +416,8 @@ def _restored(messages: list[Message]) -> list[Message]:
 
 
 def trace_of_handler(error: BaseException) -> BaseException | None:
-    """Return the error with a traceback that begins in the handler, or None for `Retry` and `Reject`."""
-    if isinstance(error, (Reject, Retry)):
+    """Return the error with a traceback that begins in the handler, or None if its text says everything."""
+    if isinstance(error, (Reject, Retry, SendError)):
         return None
     trace = error.__traceback__
     while trace and trace.tb_next and trace.tb_frame.f_globals.get("__name__", "").startswith(OWN_MODULES):

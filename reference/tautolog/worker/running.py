@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 
 import attrs
+from aiokafka import AIOKafkaProducer
 from aiokafka.errors import InvalidReplicationFactorError, KafkaError
 
 from tautolog import values
@@ -22,6 +23,7 @@ from tautolog.worker import kafka, settings, topics
 from tautolog.worker.chain import composed
 from tautolog.worker.cluster import Cluster
 from tautolog.worker.counters import Counters
+from tautolog.worker.delivering import Sender
 from tautolog.worker.errors import UsageError, WorkerError
 from tautolog.worker.membership import CutOff, Membership
 from tautolog.worker.metrics import serving
@@ -51,6 +53,7 @@ async def run(options: Options, stopping: asyncio.Event, ready: Callable[[str], 
     settings.warn(options)
     counters, unbatched = Counters(), set[str]()
     async with contextlib.AsyncExitStack() as resources:
+        await resources.enter_async_context(options.outgoing.closing())
         store = await open_worker_store(options)
         resources.push_async_callback(store.close)
         if options.metrics:
@@ -89,11 +92,27 @@ def check(options: Options) -> None:
         raise UsageError("guarantee='inbox' needs a store that takes effects: sqlite:///FILE or redis://HOST:PORT/N")
     if options.guarantee == "transactional" and any(one.id for one in options.subscriptions.values()):
         raise UsageError("guarantee='transactional' recognises messages by their offset only: remove id=")
+    _check_connection(options)
+
+
+def _check_connection(options: Options) -> None:
     for address in options.bootstrap.split(","):
         if not re.fullmatch(r"\S+:\d{1,5}", address.strip()):
             raise UsageError(f"bootstrap {address!r} is not HOST:PORT")
     settings.check(options)
     _plain_bootstrap(options)
+
+
+def new_sender(options: Options) -> Sender:
+    """The sender for `Worker.send`, which needs neither handlers nor the store. Raises `UsageError` if the settings are wrong."""
+    _check_connection(options)
+    bootstrap, all_settings = _plain_bootstrap(options), settings.of(options, name_of())
+
+    def new_producer() -> AIOKafkaProducer:
+        with kafka.refused_settings():
+            return kafka.producer(bootstrap, options.kafka)
+
+    return Sender(new_producer, lambda topic: Cluster(bootstrap, all_settings, [topic]))
 
 
 def _plain_bootstrap(options: Options) -> str:

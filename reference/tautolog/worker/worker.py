@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
+from datetime import timedelta
 from typing import Any, TypeVar, get_args
 
 import attrs
@@ -17,6 +18,8 @@ from tautolog.worker.errors import UsageError
 from tautolog.worker.message import Message
 from tautolog.worker.options import Guarantee, Options
 from tautolog.worker.retries import RetryPolicy
+from tautolog.worker.sending import GivenHeaders, Outgoing, record_of
+from tautolog.worker.settings import DEFAULTS
 from tautolog.worker.stopping import Stopping
 from tautolog.worker.subscription import Handler, Subscription
 
@@ -81,6 +84,10 @@ class Worker:
         self.history = history
         self.kafka = dict(kafka or {})
         self.subscriptions: dict[str, Subscription] = {}
+        self.outgoing = Outgoing(
+            lambda: running.new_sender(options_of(self)),
+            lambda: self.kafka.get("request_timeout_ms", DEFAULTS["request_timeout_ms"]) / 1000,
+        )
         self._stopping = Stopping()
 
     def on(
@@ -136,6 +143,30 @@ class Worker:
     def _check_free(self, topic: str) -> None:
         if topic in self.subscriptions:
             raise UsageError(f"topic {topic} has two handlers: a topic has one handler in a worker")
+
+    def send(
+        self,
+        topic: str,
+        value: object = None,
+        *,
+        key: bytes | str | None = None,
+        headers: GivenHeaders = (),
+        delay: float | timedelta | None = None,
+    ) -> Coroutine[Any, Any, None]:
+        """Send a record: `await worker.send(…)` in an async function, and `worker.send(…)` in a plain one.
+
+        In a handler, the record is written when the handler has returned, and only then is the message finished. A run that fails
+        sends nothing. Anywhere else, even without `run`, the call waits for Kafka's acknowledgement, or raises `SendError`.
+
+        Args:
+            topic: The topic.
+            value: Bytes, text (as UTF-8), or anything else as JSON. None with a key is a tombstone.
+            key: Bytes or text. It chooses the same partition as in Kafka's Java client.
+            headers: A mapping, or (name, value) pairs. The values are bytes or text.
+            delay: Seconds or a `timedelta`. A handler with `delayed=True` gets the message after this time.
+
+        """
+        return self.outgoing.send(record_of(topic, value, key, headers, delay))
 
     async def run(self, ready: Callable[[str], None] = log.info) -> None:
         """Join the group and process messages until `stop` is called, SIGTERM arrives, or the call is cancelled.

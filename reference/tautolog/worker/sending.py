@@ -1,0 +1,254 @@
+"""`Worker.send`: makes a record of its arguments, and gives it to the current run or to Kafka.
+
+All work that decides whether a record is sent happens in the call, and none in the `await`. So a plain function can send, and a
+forgotten `await` loses nothing. `docs/how-to/send-from-a-worker.md` describes the guarantees.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import contextlib
+import logging
+import math
+import os
+import threading
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable, Mapping, Sequence
+from contextvars import Context
+from datetime import timedelta
+from hashlib import blake2b
+from typing import Any
+from weakref import WeakValueDictionary
+
+from tautolog.worker.dead_letters import ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER, fingerprint
+from tautolog.worker.delivering import Sender
+from tautolog.worker.errors import SendError
+from tautolog.worker.kafka import LEAVE_SECONDS
+from tautolog.worker.message import CURRENT_RUN, Message, Record, checked_record
+
+log = logging.getLogger("tautolog.worker")
+
+DELIVER_AT_HEADER = "tautolog.deliver_at"
+LONGEST_DELAY = 1000 * 365 * 86400.0
+OUTLIVED = (
+    "the run of the handler that started this task or thread has ended, so its message cannot wait for this record: "
+    "wait for the task in the handler, or create it with context=contextvars.Context()"
+)
+
+GivenHeaders = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
+
+
+def record_of(
+    topic: str, value: object, key: bytes | str | None, headers: GivenHeaders, delay: float | timedelta | None
+) -> Record:
+    """The record for the arguments of `Worker.send`. Raises `TypeError` and `ValueError`."""
+    given = headers.items() if isinstance(headers, Mapping) else headers
+    pairs = [(name, content.encode() if isinstance(content, str) else content) for name, content in given]
+    if delay is not None:
+        seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+        if not isinstance(seconds, int | float) or not -math.inf < seconds < LONGEST_DELAY:
+            raise ValueError(f"delay={delay!r}: give a number of seconds or a timedelta")
+        due_ms = math.ceil((time.time() + max(seconds, 0)) * 1000)
+        pairs = [*(one for one in pairs if one[0] != DELIVER_AT_HEADER), (DELIVER_AT_HEADER, b"%d" % due_ms)]
+    return checked_record(topic, value, key, pairs, None)
+
+
+def add_ids(records: Sequence[Record], group: str, causes: Sequence[Message]) -> None:
+    """Give each record an id that is the same when a later run of these messages sends the same record.
+
+    The id depends on the content, because a run that sends something else may be the one whose effect is committed. An id that the
+    handler has chosen stays. One that it has only copied from its message does not.
+    """
+    first, last = causes[0], causes[-1]
+    cause = "\0".join([group, first.topic, *(part for one in (first, last) for part in (one.id, fingerprint(one)))])
+    copied = [content for one in causes for name, content in one.headers if name == ID_HEADER]
+    seen = Counter[bytes]()
+    for record in records:
+        headers = record.fields["headers"]
+        if any(name == ID_HEADER and content not in copied for name, content in headers):
+            continue
+        digest = blake2b(digest_size=16)
+        texts = (text.encode(errors="surrogatepass") for text in (cause, record.topic))
+        for part in (*texts, record.fields["key"], record.fields["value"]):
+            digest.update(b"-" if part is None else b"%d:%b" % (len(part), part))
+        content = digest.hexdigest().encode()
+        seen[content] += 1
+        record.fields["headers"] = [
+            *(one for one in headers if one[0] not in {ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER}),
+            (ID_HEADER, b"%b-%d" % (content, seen[content])),
+            (ID_TOPIC_HEADER, record.topic.encode()),
+        ]
+
+
+class Sent(Coroutine[Any, Any, None]):
+    """The result of `Worker.send`. It works wherever a coroutine does, but nobody has to await it."""
+
+    __slots__ = ("_steps", "_task", "awaited")
+
+    def __init__(self, task: asyncio.Task[None] | None = None) -> None:
+        self.awaited = False
+        self._task = task
+        self._steps = self._wait()
+
+    def _wait(self) -> Generator[Any, Any, None]:
+        if self._task is not None:
+            self.awaited = True
+            try:
+                yield from asyncio.shield(self._task).__await__()
+            except asyncio.CancelledError:
+                self.awaited = False
+                raise
+
+    def __await__(self) -> Generator[Any, Any, None]:
+        return self._wait()
+
+    def send(self, value: Any) -> Any:
+        """A step of the coroutine."""
+        return self._steps.send(value)
+
+    def throw(self, *error: Any) -> Any:  # type: ignore[override]  # one signature for both forms
+        """A step of the coroutine."""
+        return self._steps.throw(*error)
+
+    def close(self) -> None:
+        """Stop waiting. The record is still sent."""
+        self._steps.close()
+
+
+class _InLoop:
+    """The sender of one event loop, and the records that it writes for callers outside of handlers."""
+
+    def __init__(self, sender: Sender) -> None:
+        self.sender = sender
+        self.writing: set[asyncio.Task[None]] = set()
+        self.keeper: asyncio.Task[None]
+        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    def start(self, record: Record, seconds: float) -> Sent:
+        def report(_: object) -> None:
+            self.writing.discard(task)
+            if task.cancelled():
+                log.error("a record for topic %s may be lost: the event loop ended before Kafka's answer", record.topic)
+            elif (error := task.exception()) and not sent.awaited:
+                log.error("worker.send has failed, and nobody awaits it: %s", error)
+
+        task = asyncio.ensure_future(self._write(record, seconds))
+        sent = Sent(task)
+        self.writing.add(task)
+        task.add_done_callback(report)
+        return sent
+
+    async def _write(self, record: Record, seconds: float) -> None:
+        try:
+            async with asyncio.timeout(seconds):
+                await self.sender.deliver([record], self._turns.setdefault(record.topic, asyncio.Lock()))
+        except TimeoutError:
+            raise SendError(
+                f"a record for topic {record.topic} was not acknowledged within {seconds:g} s, "
+                f"and may still be written: {self.sender.problem}"
+            ) from None
+
+
+class Outgoing:
+    """The records that one `Worker` sends. It connects with the first record, from any thread and any event loop.
+
+    `new_sender` is called once in each event loop. `timeout` returns the seconds that a caller outside of handlers waits.
+    """
+
+    def __init__(self, new_sender: Callable[[], Sender], timeout: Callable[[], float]) -> None:
+        self._new_sender = new_sender
+        self._timeout = timeout
+        self._loops: dict[asyncio.AbstractEventLoop, _InLoop] = {}
+
+    def send(self, record: Record) -> Sent:
+        """Add the record to the current run. Outside of runs, begin to write it; without an event loop, wait for the answer."""
+        outbox = CURRENT_RUN.get()
+        if outbox is not None and outbox.owner is self:
+            if not outbox.add(record):
+                raise SendError(OUTLIVED)
+            return Sent()
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            asyncio.run_coroutine_threadsafe(self._write(record), _BACKGROUND.loop()).result()
+            return Sent()
+        return self._here().start(record, self._timeout())
+
+    async def deliver(self, records: Sequence[Record]) -> None:
+        """Write the records of a run, however long Kafka is away. Raises `SendError`."""
+        await self._here().sender.deliver(records)
+
+    @contextlib.asynccontextmanager
+    async def closing(self) -> AsyncIterator[None]:
+        """After the block, wait for the records that are under way in this event loop, and close its connections."""
+        loop = asyncio.get_running_loop()
+        try:
+            yield
+        finally:
+            if here := self._loops.pop(loop, None):
+                try:
+                    if here.writing:
+                        await asyncio.wait(here.writing)
+                    await here.sender.close()
+                finally:
+                    here.keeper.cancel()
+
+    async def _write(self, record: Record) -> None:
+        await self._here().start(record, self._timeout())
+
+    def _here(self) -> _InLoop:
+        loop = asyncio.get_running_loop()
+        if (here := self._loops.get(loop)) is None:
+            for closed in [one for one in list(self._loops) if one.is_closed()]:
+                self._loops.pop(closed, None)
+            here = self._loops[loop] = _InLoop(self._new_sender())
+            here.keeper = loop.create_task(self._keep(loop, here), context=Context())
+        return here
+
+    async def _keep(self, loop: asyncio.AbstractEventLoop, here: _InLoop) -> None:
+        """Close the connections of a program that never calls `run`: `asyncio.run` cancels this task at its end."""
+        try:
+            await asyncio.Event().wait()
+        except asyncio.CancelledError:
+            if self._loops.get(loop) is here:
+                del self._loops[loop]
+            await here.sender.close()
+            raise
+
+
+class _Background:
+    """An event loop in a thread, for callers that have none."""
+
+    def __init__(self) -> None:
+        self._forget()
+        atexit.register(self._end)
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(after_in_child=self._forget)  # the child has no such thread
+
+    def _forget(self) -> None:
+        self._lock = threading.Lock()
+        self._loop: asyncio.AbstractEventLoop | None = None
+
+    def loop(self) -> asyncio.AbstractEventLoop:
+        with self._lock:
+            if self._loop is None:
+                self._loop = asyncio.new_event_loop()
+                threading.Thread(target=self._loop.run_forever, name="worker.send", daemon=True).start()
+            return self._loop
+
+    def _end(self) -> None:
+        if self._loop is not None:
+            with contextlib.suppress(TimeoutError):
+                asyncio.run_coroutine_threadsafe(_cancel_others(), self._loop).result(LEAVE_SECONDS)
+
+
+async def _cancel_others() -> None:
+    others = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in others:
+        task.cancel()
+    await asyncio.gather(*others, return_exceptions=True)
+
+
+_BACKGROUND = _Background()
