@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import math
 import types
 from collections.abc import Callable, Generator
 from concurrent.futures import Executor, Future
@@ -18,6 +19,7 @@ from typing import Any
 from tautolog.worker.message import CURRENT_RUN, Message, Outbox
 from tautolog.worker.steps import through
 from tautolog.worker.subscription import Subscription
+from tautolog.worker.timeouts import Limit
 
 
 class Failed(Exception):  # noqa: N818  # the result of a run
@@ -30,6 +32,14 @@ class Failed(Exception):  # noqa: N818  # the result of a run
         self.error = error
 
 
+class Overdue(Failed):
+    """A run has failed after its timeout. Its thread may still be running."""
+
+    def __init__(self, error: BaseException, limit: Limit) -> None:
+        super().__init__(error)
+        self.limit = limit
+
+
 @types.coroutine
 def call(
     subscription: Subscription, messages: list[Message], threads: Executor, outbox: Outbox
@@ -39,9 +49,8 @@ def call(
     run(CURRENT_RUN.set, outbox)
     argument = list(messages) if subscription.batch else messages[0]
     try:
-        if subscription.inner:
-            last = partial(_innermost, subscription, argument, threads)
-            coroutine: Any = run(through, subscription.inner, list(messages), last)
+        if subscription.inner or subscription.timeout:
+            coroutine: Any = _with_steps(subscription, list(messages), argument, threads)
         elif subscription.is_async:
             coroutine = run(subscription.handler, argument)
         else:
@@ -71,11 +80,30 @@ def call(
             step, value = coroutine.throw, error
 
 
-async def _innermost(subscription: Subscription, argument: object, threads: Executor) -> None:
+async def _with_steps(subscription: Subscription, messages: list[Message], argument: object, threads: Executor) -> None:
+    if subscription.timeout is None or subscription.timeout == math.inf:
+        await through(subscription.inner, messages, partial(_innermost, subscription, argument, threads, None))
+        return
+    limit = Limit(subscription.timeout, messages)
+    try:
+        await through(
+            (*subscription.inner, limit), messages, partial(_innermost, subscription, argument, threads, limit)
+        )
+    except GeneratorExit:
+        raise
+    except BaseException as error:
+        if limit.expired:
+            raise Overdue(error, limit) from None
+        raise
+    if limit.expired:  # a middleware has caught the error
+        raise Overdue(limit.error(), limit)
+
+
+async def _innermost(subscription: Subscription, argument: object, threads: Executor, limit: Limit | None) -> None:
     """Run the handler to its end, and raise its own error, because steps want to see that."""
     handler = subscription.handler
     try:
-        result: Any = handler(argument) if subscription.is_async else _in_thread(threads, handler, argument)
+        result: Any = handler(argument) if subscription.is_async else _in_thread(threads, handler, argument, limit)
         while (rest := _rest(result)) is not None:
             result = await rest
     except Failed as failed:
@@ -85,14 +113,21 @@ async def _innermost(subscription: Subscription, argument: object, threads: Exec
     raise error
 
 
-async def _in_thread(threads: Executor, handler: Callable[[Any], object], argument: object) -> object:
+async def _in_thread(
+    threads: Executor, handler: Callable[[Any], object], argument: object, limit: Limit | None = None
+) -> object:
     def guarded() -> object:
         try:
             return handler(argument)
         except BaseException as error:  # noqa: BLE001  # a future never ends with `StopIteration`, for example
             raise Failed(error) from None
 
-    return await asyncio.get_running_loop().run_in_executor(threads, copy_context().run, guarded)
+    thread = asyncio.get_running_loop().run_in_executor(threads, copy_context().run, guarded)
+    if limit is not None:  # a cancelled future would not tell when its thread ends
+        limit.threads.append(thread)
+        thread.add_done_callback(lambda done: done.cancelled() or done.exception())  # a late error is of no use
+        await asyncio.wait([thread])
+    return await thread
 
 
 def _rest(result: object) -> Any:

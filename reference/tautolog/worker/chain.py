@@ -5,25 +5,38 @@ The order is: expiry, span, decoding, (the ids and the transaction), middleware,
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
 import attrs
 
+from tautolog.worker.decoding import decoding
+from tautolog.worker.lifespan import living
 from tautolog.worker.options import Options
 from tautolog.worker.steps import Step
 from tautolog.worker.subscription import Subscription
 
 
 @contextlib.asynccontextmanager
-async def composed(options: Options) -> AsyncIterator[Options]:
-    """Yield the options with the steps of each subscription. What the steps need stays open until the block ends."""
+async def composed(options: Options, stopping: asyncio.Event) -> AsyncIterator[Options]:
+    """Yield the options with the steps of each subscription. What the steps need stays open until the block ends.
+
+    The lifespan comes first, because it may set up what the steps use. `stopping` interrupts its start with `Stopped`.
+    """
     async with contextlib.AsyncExitStack() as resources:
-        subscriptions = {topic: await _compose(one, options, resources) for topic, one in options.subscriptions.items()}
+        state = await resources.enter_async_context(living(options.lifespan, stopping))
+        subscriptions = {
+            topic: await _compose(one, options, resources, state) for topic, one in options.subscriptions.items()
+        }
         yield attrs.evolve(options, subscriptions=subscriptions)
 
 
-async def _compose(subscription: Subscription, options: Options, resources: contextlib.AsyncExitStack) -> Subscription:  # noqa: ARG001  # for the steps
-    outer: list[Step | None] = []
-    inner: list[Step | None] = []
-    return attrs.evolve(subscription, outer=tuple(filter(None, outer)), inner=tuple(filter(None, inner)))
+async def _compose(
+    subscription: Subscription,
+    options: Options,
+    resources: contextlib.AsyncExitStack,  # noqa: ARG001  # for the steps
+    state: Step | None,
+) -> Subscription:
+    outer: list[Step | None] = [state, decoding(subscription)]
+    return attrs.evolve(subscription, outer=tuple(filter(None, outer)), inner=tuple(options.middlewares))

@@ -10,11 +10,14 @@ class HandlerTask:
     """One task that runs handlers. A handler can cancel it, too, but only the worker may end it.
 
     `witness` is a task that no handler knows. If it is cancelled, all tasks are: the worker or the event loop ends.
+    `in_handler` and `seen_at` are for `hangs.py`.
     """
 
     def __init__(self, task: asyncio.Task[None], witness: asyncio.Task[object]) -> None:
         self.task = task
         self.replaced = False
+        self.in_handler = False
+        self.seen_at: float | None = None
         self._witness = witness
 
     @property

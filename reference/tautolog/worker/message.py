@@ -6,11 +6,19 @@ import json
 import re
 from collections.abc import Iterable, Sequence
 from contextvars import ContextVar
-from typing import Any, NamedTuple
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from tautolog.worker.encoding import encode
 from tautolog.worker.errors import Reject
 from tautolog.worker.store.base import REVOKED, DeadLetter, Revocable, StoreError
+
+if TYPE_CHECKING:
+    import typing_extensions
+
+    Data_co = typing_extensions.TypeVar("Data_co", covariant=True, default=Any)  # so a bare `Message` is valid
+else:
+    Data_co = TypeVar("Data_co", covariant=True)
 
 Headers = tuple[tuple[str, bytes], ...]
 """Names and values in the order of the record. A name may occur twice."""
@@ -123,8 +131,8 @@ def writable(name: str) -> str:
         return name.encode(errors="backslashreplace").decode()
 
 
-class Message:
-    """One message of a topic.
+class Message(Generic[Data_co]):
+    """One message of a topic. A handler that takes a `Message[Order]` gets the value as an `Order` in `data`.
 
     Attributes:
         topic: The topic.
@@ -172,6 +180,19 @@ class Message:
     def restore(self) -> None:
         """Undo a handler's assignments, such as `message.value = message.json()`, before the next run or the dead letter."""
         self.topic, self.partition, self.offset, self.key, self.value, self.headers = self._fetched
+        vars(self).pop("data", None)
+
+    @cached_property
+    def data(self) -> Data_co:
+        """The decoded value: of the type in `Message[T]`, or the result of `decode=`. Without both it is the result of `json`."""
+        return self.json()  # type: ignore[no-any-return]  # with a type, `decoding.py` has assigned the value
+
+    @cached_property
+    def state(self) -> Any:
+        """What the lifespan of the worker has yielded. The keys of a dictionary are attributes, as in FastAPI."""
+        raise AttributeError(
+            "the message has no state: Worker(lifespan=…) must yield one, and it does not reach other processes"
+        )
 
     @property
     def place(self) -> str:

@@ -1,7 +1,7 @@
 """`--metrics HOST:PORT`: the reports of the workers, for Prometheus at `/metrics` and for health checks at `/health`.
 
 `/health` is 200 while every worker of this process sends reports, and 503 otherwise. A worker sends none before it has joined its
-group, and while a handler blocks its event loop.
+group, and while a handler blocks its event loop. It is also 503 while a report says that a handler hangs (`hangs.py`).
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from prometheus_client.registry import Collector
 
 from tautolog.web import WebServer, health
 from tautolog.worker.errors import UsageError
+from tautolog.worker.hangs import HANGS
 from tautolog.worker.store import Store, StoreError, WorkerStatus
 
 log = logging.getLogger("tautolog.worker")
@@ -48,7 +49,9 @@ class Metrics(Collector):
         """The reason why the workers are unhealthy, or None."""
         if time.monotonic() - self._updated > STALE_SECONDS:
             return "no recent answer from the store"
-        return f"no report from {', '.join(sorted(self._missing))}" if self._missing else None
+        if self._missing:
+            return f"no report from {', '.join(sorted(self._missing))}"
+        return next((f"{one.worker}: {one.doing}" for one in self._reports if one.doing.startswith(HANGS)), None)
 
     def collect(self) -> Iterator[Metric]:
         """Create the metrics. The client library calls this for each request."""

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal
 
 import attrs
 
 from tautolog.worker.sending import Outgoing
+from tautolog.worker.steps import Step
 from tautolog.worker.subscription import Subscription
 
 Guarantee = Literal["at-least-once", "lease", "inbox", "transactional"]
@@ -31,3 +32,5 @@ class Options:
     kafka: Mapping[str, Any]
     subscriptions: Mapping[str, Subscription]
     outgoing: Outgoing
+    middlewares: Sequence[Step]
+    lifespan: Callable[[], Any] | None

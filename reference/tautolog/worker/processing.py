@@ -19,7 +19,7 @@ from aiokafka.errors import KafkaError
 
 from tautolog.history.operations import Operations
 from tautolog.worker.assigned import Assigned, Job
-from tautolog.worker.calls import Failed, call
+from tautolog.worker.calls import Failed, Overdue, call
 from tautolog.worker.counters import Counters
 from tautolog.worker.crashes import Crashes
 from tautolog.worker.dead_letters import ID_HEADER, DeadLetters, one_line, reason
@@ -172,7 +172,7 @@ class Processor:
         except NotNow as not_now:
             due = asyncio.get_running_loop().time() + not_now.seconds
             partition.pending |= dict.fromkeys(offsets, attrs.evolve(pending, due=due))
-            return messages
+            return _restored(messages)
         partition.offsets.finish(offsets)
         return []
 
@@ -332,17 +332,33 @@ class Processor:
         """Call the handler, and return its records. A run that the worker has cancelled has no result, even if the handler returns."""
         outbox = outbox or Outbox(self._outgoing)
         subscription, runner = job.partition.subscription, job.runner
+        runner.in_handler, runner.seen_at = True, None
         try:
             await call(subscription, messages, self._threads, outbox)
-        except Failed:
+        except Failed as failed:
+            outbox.open = False
             if runner.task.cancelling():
                 await runner.end_if_dismissed()
+            if isinstance(failed, Overdue):
+                await self._wait_for_thread(job, failed)
             raise
         finally:
-            outbox.open = False
+            outbox.open = runner.in_handler = False
         if runner.task.cancelling():
             await runner.end_if_dismissed()
         return outbox.records
+
+    async def _wait_for_thread(self, job: Job, overdue: Overdue) -> None:
+        """Wait for a thread that has outlived its timeout. It may never end, so the next owner must know that this run has failed."""
+        partition, limit = job.partition, overdue.limit
+        if running := [thread for thread in limit.threads if not thread.done()]:
+            why, subscription = reason(overdue.error), partition.subscription
+            log.warning("%s: %s; its key waits until its thread ends", job, why)
+            partition.attempts |= dict.fromkeys(limit.offsets, limit.attempt)
+            if subscription.policy.next_run(limit.attempt, overdue.error, len(limit.offsets), 0.0) is None:
+                letter = DeadLetter(subscription.dead_letter, limit.attempt, why)
+                await self._store.save(Progress(dead={partition.log: {limit.offsets[0]: letter}}), partition.held)
+            await asyncio.wait(running)
 
     async def _deliver(self, records: list[Record], messages: list[Message]) -> None:
         """Write the records that the run of these messages has sent."""

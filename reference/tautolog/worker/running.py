@@ -23,8 +23,10 @@ from tautolog.worker import kafka, settings, topics
 from tautolog.worker.chain import composed
 from tautolog.worker.cluster import Cluster
 from tautolog.worker.counters import Counters
+from tautolog.worker.decoding import decoding
 from tautolog.worker.delivering import Sender
 from tautolog.worker.errors import UsageError, WorkerError
+from tautolog.worker.lifespan import Stopped
 from tautolog.worker.membership import CutOff, Membership
 from tautolog.worker.metrics import serving
 from tautolog.worker.options import Options
@@ -62,7 +64,10 @@ async def run(options: Options, stopping: asyncio.Event, ready: Callable[[str], 
         history = open_history(options, resources)
         resources.enter_context(stopped_by_signals(stopping))
         await connect(lambda: prepare_topics(options), f"Kafka at {options.bootstrap} is not available", stopping)
-        options = await resources.enter_async_context(composed(options))
+        try:
+            options = await resources.enter_async_context(composed(options, stopping))
+        except Stopped:
+            return
         while not stopping.is_set():
             membership = Membership(options, store, threads, counters, history, stopping, unbatched)
             announcing = asyncio.create_task(announce(options, membership, ready))
@@ -84,6 +89,7 @@ def check(options: Options) -> None:
     if not options.subscriptions:
         raise UsageError(f"worker {options.group} has no handler: decorate a function with @worker.on(TOPIC)")
     for subscription in options.subscriptions.values():
+        decoding(subscription)
         if subscription.dead_letter in options.subscriptions:
             raise UsageError(
                 f"dead_letter={subscription.dead_letter!r}: this worker reads that topic, too; choose another"

@@ -9,6 +9,7 @@ import socket
 from collections.abc import Mapping
 
 from tautolog.worker.counters import Counters
+from tautolog.worker.hangs import Hangs
 from tautolog.worker.runners import Runners
 from tautolog.worker.store import Store, StoreError, WorkerStatus
 
@@ -28,6 +29,7 @@ class Reporter:
         self._worker = worker
         self._counters = counters
         self._runners = runners
+        self._hangs = Hangs()
         self._start = asyncio.get_running_loop().time()
         self._last = (self._start, counters.finished, 0.0)
 
@@ -36,9 +38,10 @@ class Reporter:
         now, finished, busy = asyncio.get_running_loop().time(), self._counters.finished, self._runners.busy_seconds
         seconds = max(now - self._last[0], 1e-9)
         running = len(self._runners.running)
+        doing = f"running {running} handlers" if running else "waiting for messages" if lag else "without partitions"
         status = WorkerStatus(
             worker=self._worker,
-            doing=f"running {running} handlers" if running else "waiting for messages" if lag else "without partitions",
+            doing=self._hangs.look(self._runners.running, now) or doing,
             rate=(finished - self._last[1]) / seconds,
             busy=min(1.0, (busy - self._last[2]) / seconds),
             lag=dict(lag),

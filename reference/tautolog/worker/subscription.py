@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 import attrs
 
 from tautolog.worker.errors import UsageError
+from tautolog.worker.hints import signature
 from tautolog.worker.message import Message
 from tautolog.worker.retries import RetryPolicy
+from tautolog.worker.schema_registry import SchemaRegistry
 from tautolog.worker.steps import Step
 
 Handler = Callable[[Any], Awaitable[None] | None]
@@ -22,7 +24,7 @@ class Subscription:
     """One topic and the handler of its messages. The fields are the arguments of `Worker.on`.
 
     `is_async` is True if the handler is an async function. A plain function runs in a thread, so that it may block.
-    `outer` and `inner` are the steps around each run, which `chain.py` adds.
+    `outer` and `inner` are the steps around each run, which `chain.py` adds. `local_types` is for `hints.py`.
     """
 
     topic: str
@@ -31,6 +33,9 @@ class Subscription:
     dead_letter: str
     batch: int | None = None
     id: Callable[[Message], object] | None = None
+    decode: Callable[[bytes], object] | SchemaRegistry | None = None
+    timeout: float | None = None
+    local_types: Mapping[str, Any] = attrs.Factory(dict)
     outer: tuple[Step, ...] = ()
     inner: tuple[Step, ...] = ()
     is_async: bool = attrs.field(init=False)
@@ -51,6 +56,26 @@ class Subscription:
                 problem = "is async: give a plain function"
             if problem:
                 raise UsageError(f"id= of topic {self.topic} {problem}")
+        is_function = self.decode is not None and not isinstance(self.decode, SchemaRegistry)
+        if is_function and (problem := _problem(self.decode, "the bytes of a value")):
+            raise UsageError(f"decode= of topic {self.topic} {problem}")
+        if self.timeout is not None and not (isinstance(self.timeout, int | float) and self.timeout > 0):
+            raise UsageError(f"timeout= of topic {self.topic} is a number of seconds above 0, or a timedelta")
+
+
+def check_middleware(given: Any) -> None:
+    """Raise `UsageError` if this is no middleware."""
+    problem = _problem(given, "the messages and call_next", 2)
+    if not problem and not inspect.iscoroutinefunction(_function_of(given)):
+        problem = "is not async, so it cannot wait for the handler"
+    if problem:
+        raise UsageError(f"a middleware {problem}: write `async def NAME(messages, call_next)`")
+
+
+def check_lifespan(given: Any) -> None:
+    """Raise `UsageError` if this cannot be called with the worker."""
+    if problem := _call_problem(given, "the worker"):
+        raise UsageError(f"lifespan= {problem}")
 
 
 def _function_of(given: Any) -> Any:
@@ -62,21 +87,25 @@ def _function_of(given: Any) -> Any:
     return type(given).__call__
 
 
-def _problem(given: Any, argument: str) -> str | None:
-    """The reason why a call with one argument would not run the body of this function."""
-    if not callable(given):
-        return f"is not a function but {type(given).__name__}"
+def _problem(given: Any, argument: str, count: int = 1) -> str | None:
+    """The reason why a call with `count` arguments would not run the body of this function."""
     function = _function_of(given)
     # An async wrapper may iterate over the generator inside it. A plain one, such as `contextmanager`, only passes it on.
     body = function if inspect.iscoroutinefunction(function) else inspect.unwrap(function)
     if any(inspect.isgeneratorfunction(one) or inspect.isasyncgenfunction(one) for one in (function, body)):
         return "is a generator, so a call does not execute its body: remove `yield`"
+    return _call_problem(given, argument, count)
+
+
+def _call_problem(given: Any, argument: str, count: int = 1) -> str | None:
+    if not callable(given):
+        return f"is not a function but {type(given).__name__}"
     try:
-        signature = inspect.signature(given, follow_wrapped=False)  # a decorator may add arguments
+        parameters = signature(given, follow_wrapped=False)  # a decorator may add arguments
     except (TypeError, ValueError):  # some built-in functions have no signature
         return None
     try:
-        signature.bind(None)
+        parameters.bind(*[None] * count)
     except TypeError as error:
-        return f"cannot be called with one argument, {argument}: {error}"
+        return f"cannot be called with {'one argument' if count == 1 else 'two arguments'}, {argument}: {error}"
     return None

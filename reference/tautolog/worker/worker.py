@@ -7,25 +7,31 @@ from __future__ import annotations
 
 import logging
 import math
+import sys
 from collections.abc import Callable, Coroutine, Mapping
 from datetime import timedelta
+from functools import partial
 from typing import Any, TypeVar, get_args
 
 import attrs
 
 from tautolog.worker import running
 from tautolog.worker.errors import UsageError
+from tautolog.worker.hints import local_types
 from tautolog.worker.message import Message
 from tautolog.worker.options import Guarantee, Options
 from tautolog.worker.retries import RetryPolicy
+from tautolog.worker.schema_registry import SchemaRegistry
 from tautolog.worker.sending import GivenHeaders, Outgoing, record_of
 from tautolog.worker.settings import DEFAULTS
+from tautolog.worker.steps import Step
 from tautolog.worker.stopping import Stopping
-from tautolog.worker.subscription import Handler, Subscription
+from tautolog.worker.subscription import Handler, Subscription, check_lifespan, check_middleware
 
 log = logging.getLogger("tautolog.worker")
 
 AnyHandler = TypeVar("AnyHandler", bound=Handler)
+AnyMiddleware = TypeVar("AnyMiddleware", bound=Step)
 
 
 class Worker:
@@ -36,6 +42,8 @@ class Worker:
         bootstrap: Addresses of the cluster, HOST:PORT, separated by commas.
         store: The store for finished messages: "sqlite:///FILE", "redis://HOST:PORT/N" or "memory:".
         guarantee: "at-least-once", "lease", "inbox" or "transactional". `docs/explanation/workers.md` describes them.
+        lifespan: As in FastAPI: a function that gets the worker and returns a context manager. Each process enters it before its
+            first handler, and leaves it after its last one. What it yields is `Message.state`.
         scale: The number of processes for `tautolog work`: a number, or "MIN..MAX". `run` always uses one process.
         metrics: HOST:PORT for Prometheus metrics and `/health`, or None.
         concurrency: The number of messages (or batches) that are processed at the same time.
@@ -54,6 +62,7 @@ class Worker:
         bootstrap: str = "127.0.0.1:9092",
         store: str = "sqlite:///tautolog-worker.sqlite",
         guarantee: Guarantee = "at-least-once",
+        lifespan: Callable[[Any], object] | None = None,
         scale: int | str = 1,
         metrics: str | None = None,
         concurrency: int = 16,
@@ -71,10 +80,13 @@ class Worker:
             raise UsageError(
                 "concurrency, in_flight and in_flight_bytes are numbers from 1, stop_seconds is one from 0"
             )
+        if lifespan is not None:
+            check_lifespan(lifespan)
         self.group = group
         self.bootstrap = bootstrap
         self.store = store
         self.guarantee = guarantee
+        self.lifespan = lifespan
         self.scale = scale
         self.metrics = metrics
         self.concurrency = concurrency
@@ -84,6 +96,7 @@ class Worker:
         self.history = history
         self.kafka = dict(kafka or {})
         self.subscriptions: dict[str, Subscription] = {}
+        self.middlewares: list[Step] = []
         self.outgoing = Outgoing(
             lambda: running.new_sender(options_of(self)),
             lambda: self.kafka.get("request_timeout_ms", DEFAULTS["request_timeout_ms"]) / 1000,
@@ -98,6 +111,8 @@ class Worker:
         dead_letter: str | None = None,
         batch: int | None = None,
         id: Callable[[Message], object] | None = None,  # noqa: A002  # the message's field
+        decode: Callable[[bytes], object] | SchemaRegistry | None = None,
+        timeout: float | timedelta | None = None,
         first_delay: float = 1.0,
         longest_delay: float = 60.0,
     ) -> Callable[[AnyHandler], AnyHandler]:
@@ -114,6 +129,10 @@ class Worker:
             batch: The maximum size of a batch. The handler then gets lists of messages of one partition.
             id: Returns the id of a message, by which the worker recognises messages that a producer has sent twice. None or an empty
                 result means that the message has no id.
+            decode: Makes `Message.data` of a value: a plain or async function, or a `SchemaRegistry`. After an exception the message
+                is a dead letter at once. After `Retry` it waits, and loses no retry.
+            timeout: Seconds or a `timedelta`, after which a run fails. A plain handler cannot be stopped, so its key waits for it.
+                `/health` fails if a run lasts 10 seconds longer, or 5 minutes without `timeout`. `math.inf` allows any time.
             first_delay: The delay before the first retry, in seconds.
             longest_delay: The maximum delay before a retry, in seconds.
 
@@ -135,10 +154,23 @@ class Worker:
                 dead_letter=dead_letter or f"{topic}.dead",
                 batch=batch,
                 id=id,
+                decode=decode,
+                timeout=timeout.total_seconds() if isinstance(timeout, timedelta) else timeout,
+                local_types=local_types(sys._getframe(1)),  # noqa: SLF001  # documented, and pydantic does the same
             )
             return handler
 
         return register
+
+    def middleware(self, function: AnyMiddleware) -> AnyMiddleware:
+        """Run the decorated `async def NAME(messages, call_next)` around each run of each handler. The first one is the outermost.
+
+        `messages` is a list, also without `batch`. `await call_next()` runs the handler, and raises its exception. A middleware is
+        a part of the run: if it returns, the messages are finished, and if it raises an exception, the run has failed.
+        """
+        check_middleware(function)
+        self.middlewares.append(function)
+        return function
 
     def _check_free(self, topic: str) -> None:
         if topic in self.subscriptions:
@@ -184,4 +216,5 @@ class Worker:
 
 def options_of(worker: Worker) -> Options:
     """The settings and the handlers that the worker has now."""
-    return Options(**{field.name: getattr(worker, field.name) for field in attrs.fields(Options)})
+    options = Options(**{field.name: getattr(worker, field.name) for field in attrs.fields(Options)})
+    return attrs.evolve(options, lifespan=None if worker.lifespan is None else partial(worker.lifespan, worker))

@@ -52,6 +52,10 @@ class Decoded(NamedTuple):
     """The value as one line of JSON. Bytes are Base64, times are ISO-8601, and decimals are strings."""
 
 
+class NotLoaded(Exception):  # noqa: N818  # the state of a schema
+    """A call that must not block needs a schema from the registry."""
+
+
 class Decoder:
     """Asks for each schema once. Several threads may use it. A call blocks while a new schema is loaded."""
 
@@ -63,9 +67,9 @@ class Decoder:
         self._readers: dict[int | str, tuple[str, Read]] = {}
         self._refusals: dict[int | str, tuple[float, type[Undecodable], str]] = {}
 
-    def value(self, data: bytes | None, headers: Headers = ()) -> Decoded | None:
-        """Decode the value of a record with these headers. Raises `Undecodable` and `RegistryFailed`."""
-        return self._decode(data, dict(headers).get("__value_schema_id"))
+    def value(self, data: bytes | None, headers: Headers = (), *, load: bool = True) -> Decoded | None:
+        """Decode the value of a record with these headers. Raises `Undecodable` and `RegistryFailed`, or `NotLoaded` without `load`."""
+        return self._decode(data, dict(headers).get("__value_schema_id"), load=load)
 
     def key(self, data: bytes | None, headers: Headers = ()) -> Decoded | None:
         """Like `value`. But a key is often a binary number, which also begins with 0. So a key with an unknown id is a plain key."""
@@ -77,7 +81,7 @@ class Decoder:
                 raise
             return None
 
-    def _decode(self, data: bytes | None, header: bytes | None) -> Decoded | None:
+    def _decode(self, data: bytes | None, header: bytes | None, *, load: bool = True) -> Decoded | None:
         if data is None:
             return None
         prefix = BytesIO(data if header is None else header)
@@ -91,7 +95,10 @@ class Decoder:
             schema_id = str(UUID(bytes=guid))
         else:
             raise Undecodable("its header has no id of a schema")
-        kind, read = self._readers.get(schema_id) or self._load(schema_id)
+        found = self._readers.get(schema_id)
+        if found is None and not load:
+            raise NotLoaded
+        kind, read = found or self._load(schema_id)
         try:
             value, written = read(prefix, prefix if header is None else BytesIO(data))
             # JSON keeps its text, because a float would change 19.90, and lose digits

@@ -1,0 +1,121 @@
+"""The step that sets `Message.data`: by `decode=`, by the type in `Message[T]`, or by both in this order.
+
+Each run decodes again, so a retry does not see what the run before it has changed. A value that does not fit makes only its own
+message a dead letter. A decoder that raises `Retry` says nothing about the value, so its message waits and loses no retry.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import logging
+from collections.abc import Callable
+from types import NoneType
+from typing import TYPE_CHECKING, Any, get_args, get_origin
+
+from tautolog.extras import how_to_install
+from tautolog.worker.dead_letters import reason
+from tautolog.worker.errors import Reject, Retry, UsageError
+from tautolog.worker.hints import UNIONS, name_of, type_of_values
+from tautolog.worker.message import Message
+from tautolog.worker.schema_registry import SchemaRegistry
+from tautolog.worker.steps import NotNow, Proceed, Step, Unfit
+from tautolog.worker.subscription import Subscription
+
+if TYPE_CHECKING:
+    from tautolog.worker.validation import Validator
+
+log = logging.getLogger("tautolog.worker")
+
+WAIT_SECONDS = 1.0
+"""The delay after a `Retry` without `after`."""
+REPORT_SECONDS = 60.0
+RAW: dict[Any, Callable[[bytes], object]] = {bytes: bytes, str: bytes.decode}
+"""These two are no JSON, as in `encoding.py`."""
+
+
+def decoding(subscription: Subscription) -> Step | None:
+    """The step of a subscription, if it needs one. Raises `UsageError` for a type that cannot be decoded."""
+    batch = subscription.batch is not None
+    kind = type_of_values(subscription.handler, subscription.local_types, subscription.topic, batch=batch)
+    return None if kind is Any and subscription.decode is None else Decoding(subscription, kind)
+
+
+class Decoding:
+    """Decodes the values of one topic as `kind`."""
+
+    def __init__(self, subscription: Subscription, kind: Any) -> None:
+        self._topic = subscription.topic
+        self._kind = kind
+        choices = get_args(kind) if get_origin(kind) in UNIONS else (kind,)
+        others = [one for one in choices if one is not NoneType]
+        self._optional = kind is Any or len(others) < len(choices)
+        self._decode = subscription.decode
+        if self._decode is None and len(others) == 1 and isinstance(others[0], type):
+            self._decode = RAW.get(others[0])
+        self._validator = None if kind is Any else _validator(subscription, kind)
+        self._next_report = 0.0
+
+    async def __call__(self, messages: list[Message], proceed: Proceed) -> None:
+        """Decode all messages of a run, and then continue it."""
+        unfit = {}
+        for message in messages:
+            try:
+                message.data = self._tombstone() if message.value is None else await self._value(message, message.value)
+            except Retry as retry:
+                raise self._not_now(retry) from None
+            except Reject as error:
+                unfit[message] = str(error) or reason(error)
+            except (Exception, SystemExit) as error:  # noqa: BLE001  # a decoder or a validator of the user
+                unfit[message] = f"the value cannot be decoded: {reason(error)}"
+        if unfit:
+            raise Unfit(unfit)
+        await proceed()
+
+    async def _value(self, message: Message, value: bytes) -> object:
+        decode, validator = self._decode, self._validator
+        if decode is None:
+            assert validator is not None
+            return validator.from_json(value)
+        if isinstance(decode, SchemaRegistry):
+            decoded = await decode.read(value, message.headers)
+            if validator is not None and decoded.format == "JSON":  # a float would change 19.90
+                return validator.from_json(decoded.json)
+            found = decoded.value
+        elif inspect.isawaitable(found := decode(value)):
+            found = await found
+        return found if validator is None else validator.from_python(found)
+
+    def _tombstone(self) -> object:
+        if self._optional:
+            return None
+        try:
+            if self._validator is not None:  # an alias may hide the None
+                return self._validator.from_python(None)
+        except Reject:
+            pass
+        raise Reject(f"the message has no value: Message[{name_of(self._kind)} | None] takes such tombstones")
+
+    def _not_now(self, retry: Retry) -> NotNow:
+        if (now := asyncio.get_running_loop().time()) >= self._next_report:
+            self._next_report = now + REPORT_SECONDS
+            log.warning("messages of %s cannot be decoded now, and wait until they can: %s", self._topic, retry)
+        return NotNow(str(retry), WAIT_SECONDS if retry.after is None else retry.after)
+
+
+def _validator(subscription: Subscription, kind: Any) -> Validator | None:
+    """Return None for a class that only the function `decode` knows, such as one of Protobuf."""
+    what = f"the handler of topic {subscription.topic} takes Message[{name_of(kind)}]"
+    try:
+        from tautolog.worker.validation import UnknownType, Validator  # noqa: PLC0415  # others need no pydantic
+    except ImportError:
+        raise UsageError(f"{what}, which needs pydantic 2: {how_to_install('worker')}") from None
+    try:
+        return Validator(kind, subscription.local_types)
+    except UnknownType as error:
+        if subscription.decode is None or isinstance(subscription.decode, SchemaRegistry):
+            advice = "use a pydantic model, a dataclass or an attrs class, or give a function as decode="
+            raise UsageError(f"{what}, which cannot be decoded: {error}; {advice}") from None
+        return None
+    except Exception as error:  # noqa: BLE001  # annotations are code of the user
+        raise UsageError(f"{what}, which cannot be decoded: {str(error).splitlines()[0]}") from None

@@ -1,0 +1,63 @@
+"""`decode=SchemaRegistry(URL)`: the decoder of `client/schemas/` for an event loop. Only the loading of a schema needs a thread."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from tautolog.client.errors import InvalidInput
+from tautolog.client.schemas.decoder import Decoded, Decoder, NotLoaded
+from tautolog.client.schemas.registry import PAUSE_SECONDS, Registry, RegistryFailed, Undecodable
+from tautolog.worker.errors import Reject, Retry, UsageError
+from tautolog.worker.threads import HandlerThreads
+
+if TYPE_CHECKING:
+    from tautolog.worker.message import Headers
+
+
+class SchemaRegistry:
+    """For `decode=`: reads the Avro, Protobuf and JSON Schema values of a Schema Registry. It needs the extra `schemas`.
+
+    While the registry is down or refuses the login, messages with a new schema wait. They lose no retry.
+
+    Args:
+        urls: `http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]`. Commas separate several addresses of one registry.
+        login: USER:PASSWORD, for an address without one.
+
+    """
+
+    def __init__(self, urls: str, *, login: str | None = None) -> None:
+        try:
+            self._decoder = Decoder(Registry(urls, login))
+        except InvalidInput as error:
+            raise UsageError(error.message) from None
+        self._failure: str | None = None
+        self._loading = 0
+
+    async def read(self, value: bytes, headers: Headers = ()) -> Decoded:
+        """Decode a value. Raises `Reject` if it is wrong, and `Retry` if the registry does not answer."""
+        try:
+            try:
+                decoded = self._decoder.value(value, headers, load=False)
+            except NotLoaded:
+                decoded = await self._load(value, headers)
+        except Undecodable as error:
+            raise Reject(f"the value cannot be decoded: {error.message}") from None
+        if decoded is None:
+            raise Reject("the value cannot be decoded: it names no schema of the registry")
+        return decoded
+
+    async def _load(self, value: bytes, headers: Headers) -> Decoded | None:
+        if self._failure is not None and self._loading:  # a registry that hangs must not occupy all handlers
+            raise Retry(self._failure, after=PAUSE_SECONDS)
+        self._loading += 1
+        try:
+            with HandlerThreads() as threads:  # those of the event loop would delay the end of the process
+                decoded = await asyncio.get_running_loop().run_in_executor(threads, self._decoder.value, value, headers)
+        except RegistryFailed as error:
+            self._failure = error.message
+            raise Retry(error.message, after=PAUSE_SECONDS) from None
+        finally:
+            self._loading -= 1
+        self._failure = None
+        return decoded
