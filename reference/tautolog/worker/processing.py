@@ -39,6 +39,7 @@ from tautolog.worker.store import (
     PartlyRefused,
     Progress,
     Revocable,
+    RolledBack,
     StoreUnavailable,
 )
 from tautolog.worker.store.retrying import RetryingStore
@@ -50,6 +51,8 @@ CLOCK_SECONDS = 0.002
 """A timer may end this much too early."""
 FIRST_DELAY, LONGEST_DELAY = 0.5, 30.0
 """The delay before a dead letter is written again grows from the first to the second."""
+REPEATS, REPEAT_SECONDS = 8, 0.002
+"""A run that the database has rolled back counts as failed only after this many repeats, because the message may be the cause."""
 
 
 class Revoked(Exception):  # noqa: N818  # the state of the partition
@@ -291,6 +294,7 @@ class Processor:
         partition = job.partition
         finished = to_ranges(message.offset for message in claim.messages)
         progress = Progress(finished={partition.log: finished}, ids=list(claim.keys))
+        repeats = 0
         while True:
             called = False
             try:
@@ -305,6 +309,12 @@ class Processor:
                 if not known[partition.log].is_finished(finished[0].start):
                     _restored(claim.messages)
                     continue
+            except RolledBack as rolled_back:
+                if (repeats := repeats + 1) > REPEATS:
+                    raise Failed(rolled_back.error) from None
+                log.info("%s runs again: %s", names(_restored(claim.messages)), reason(rolled_back.error))
+                await asyncio.sleep(random.random() * REPEAT_SECONDS * 2**repeats)  # noqa: S311  # jitter
+                continue
             except PartlyRefused as refusal:
                 raise _Committed(claim, progress, refusal) from None
             except Exception as error:
@@ -318,8 +328,9 @@ class Processor:
     ) -> list[Record]:
         """Call the handler with a transaction, which `Assigned.abandon` revokes at once: a handler may ignore its cancellation."""
         revocable = transaction if isinstance(transaction, Revocable) else None
+        awaited = job.partition.subscription.awaits
         for index, message in enumerate(messages):
-            message.transaction = transaction if revocable is None else revocable.for_message(index)
+            message.transaction = transaction if revocable is None else revocable.for_message(index, awaited=awaited)
         job.partition.transactions[job] = revocable
         try:
             return await self._call(job, messages, outbox)

@@ -39,10 +39,16 @@ class Subscription:
     outer: tuple[Step, ...] = ()
     inner: tuple[Step, ...] = ()
     is_async: bool = attrs.field(init=False)
+    awaits: bool = attrs.field(init=False)
+    """Whether the function inside of all decorators is async. It decides which kind of connection the handler gets."""
 
     @is_async.default
     def _is_async(self) -> bool:
         return inspect.iscoroutinefunction(_function_of(self.handler))
+
+    @awaits.default
+    def _awaits(self) -> bool:
+        return inspect.iscoroutinefunction(_function_of(inspect.unwrap(_function_of(inspect.unwrap(self.handler)))))
 
     def __attrs_post_init__(self) -> None:
         problem = _problem(self.handler, "a list of messages" if self.batch else "a message")

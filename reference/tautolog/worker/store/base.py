@@ -40,6 +40,14 @@ class LeaseLost(StoreError):  # noqa: N818  # same
     """Another worker has taken over a lease. This call has saved nothing."""
 
 
+class RolledBack(StoreError):  # noqa: N818  # same
+    """The database has ended a transaction with `error`, such as a deadlock. Nothing is written, and another run may succeed."""
+
+    def __init__(self, error: Exception) -> None:
+        super().__init__(str(error))
+        self.error = error
+
+
 class PartlyRefused(Reject):
     """Redis has committed a transaction without some of its commands. It undoes nothing, so the handler must not run again.
 
@@ -65,8 +73,8 @@ class PartlyRefused(Reject):
 class Revocable(ABC):
     """A `Message.transaction` that the worker can take back from a handler, even from a thread that it cannot stop."""
 
-    def for_message(self, index: int) -> object:  # noqa: ARG002  # for subclasses
-        """The transaction for this message of the run."""
+    def for_message(self, index: int, *, awaited: bool = False) -> object:  # noqa: ARG002  # for subclasses
+        """The transaction for this message of the run. `awaited` says that the handler's code is async."""
         return self
 
     @abstractmethod
@@ -266,7 +274,7 @@ class Store(ABC):
     def transaction(self, progress: Progress, held: Mapping[str, int]) -> AbstractAsyncContextManager[Any]:
         """Write effects and progress in one transaction. If the block raises an exception, nothing is written.
 
-        The block gets the transaction of the store (`sqlite3.Connection`, or a Redis `MULTI` pipeline) and writes its effects in
+        The block gets the transaction of the store (a connection, or a Redis `MULTI` pipeline) and writes its effects in
         it. When the block ends, the progress is added and the transaction is committed. If another worker has taken over one of the
         leases, nothing is written and `LeaseLost` is raised. After the block, the transaction refuses every write.
         """
@@ -332,5 +340,5 @@ def without_login(url: str) -> str:
     >>> without_login("redis+sentinel://one,two/shop?sentinel_password=se@cret")
     'redis+sentinel://one,two/shop'
     """
-    scheme, slashes, rest = re.split(r"(?i)[?&]\w*password=", url)[0].partition("://")
+    scheme, slashes, rest = re.split(r"(?i)[?&]\w*(?:password|secret|_key)=", url)[0].partition("://")
     return scheme + slashes + rest.rpartition("@")[2]

@@ -44,7 +44,7 @@ class Commands(Pipeline, Revocable):  # type: ignore[misc]  # the base classes o
         self._queue = queue
         self._message = message
 
-    def for_message(self, index: int) -> Commands:
+    def for_message(self, index: int, *, awaited: bool = False) -> Commands:  # noqa: ARG002  # one kind for all
         """Return a pipeline of its own, so that a refused command can be traced to its message."""
         return Commands(self._client, self._queue, index)
 
