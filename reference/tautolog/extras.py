@@ -10,6 +10,7 @@ EXTRAS = {
     "grpc_tools": "schemas",
     "jsonschema": "schemas",
     "jwt": "oauth",
+    "obstore": "remote",
     "pamqp": "rabbitmq",
     "pydantic": "worker",
     "pydantic_core": "worker",

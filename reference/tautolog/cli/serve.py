@@ -62,6 +62,11 @@ POLICIES = ("never", "interval", "always")
     help="Run a cluster with this number of brokers, each in its own process. A larger number grows it.",
 )
 @click.option("--racks", metavar="RACK,...", help="With --brokers: the racks of the brokers, in turn.")
+@click.option(
+    "--remote-storage",
+    metavar="URL",
+    help="Object store for the old segments of topics with remote.storage.enable=true: s3://BUCKET/PREFIX, gs://, az://, or a directory.",
+)
 @observing_options
 def serve(
     *,
@@ -75,6 +80,7 @@ def serve(
     from_env: bool,
     brokers: int | None,
     racks: str | None,
+    remote_storage: str | None,
     observing: Observing,
 ) -> int:
     """Run a broker for any Kafka client.
@@ -85,6 +91,7 @@ def serve(
     from tautolog.cli.environment import read_environment
     from tautolog.core.configs.broker import BrokerConfig
     from tautolog.core.ports import StorageError, SyncFailed
+    from tautolog.core.remote.port import URL
     from tautolog.net.node import Fsync
     from tautolog.net.options import combine, read_listeners
     from tautolog.net.run import run
@@ -100,6 +107,8 @@ def serve(
         raise Usage(str(error)) from None
     listen, advertise = (text and ",".join(map(values.plain_address, text.split(","))) for text in (listen, advertise))
     policy, interval_ms = syncing(settings, fsync, fsync_interval_ms)
+    if remote_storage is not None or settings.get(URL):
+        settings[URL] = store_url(settings[URL] if remote_storage is None else remote_storage)
     observing.take(settings, brokers or 1)
     if brokers is not None:
         from tautolog.local.brokers import Plan, serve_all
@@ -154,6 +163,16 @@ def _refusals() -> Iterator[None]:
         yield
     except Refused as refusal:
         raise Usage(str(refusal)) from None
+
+
+def store_url(text: str) -> str:
+    """Check the address of an object store, and make that of a directory absolute."""
+    from tautolog.net.stores.store import StoreError, normal_url
+
+    try:
+        return normal_url(text)
+    except StoreError as error:
+        raise Usage(f"--remote-storage: {error}") from None
 
 
 def ready(observing: Observing, place: Path, address: str) -> None:

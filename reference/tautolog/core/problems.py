@@ -16,7 +16,13 @@ from typing import Final, NamedTuple
 from tautolog.core.topic_partition import TopicPartition
 
 CONFIG: Final = "tautolog.problems"
-SEVERITIES: Final = {"disk-full": "error", "disk-stalled": "error", "disk-failing": "error", "damaged-segment": "error"}
+SEVERITIES: Final = {
+    "disk-full": "error",
+    "disk-stalled": "error",
+    "disk-failing": "error",
+    "damaged-segment": "error",
+    "remote-storage-down": "error",
+}
 """Each kind is an "error" or a "warning". `docs/reference/cluster-operations.md` lists them."""
 MOST_CHARACTERS: Final = 2**15 - 1
 """The longest string of Kafka's protocol."""

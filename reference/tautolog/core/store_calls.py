@@ -77,7 +77,10 @@ class StoredObject(NamedTuple):
 
 
 class Page(NamedTuple):
-    """Objects in the order of their keys. If there may be `more`, the page is not empty, and its last key is the next `after`."""
+    """Objects in the order of their keys. If there may be `more`, the page is not empty, and its last key is the next `after`.
+
+    Only the order within one folder is the same in all stores: some put `a/b` before `a-b`.
+    """
 
     objects: Sequence[StoredObject]
     more: bool

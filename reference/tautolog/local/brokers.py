@@ -28,6 +28,7 @@ from typing import NamedTuple
 
 from tautolog.core.configs.broker import REPLICATION_FACTORS
 from tautolog.core.node import CONTROLLERS, Address
+from tautolog.core.remote.port import URL
 from tautolog.core.services import CLIENTS
 from tautolog.local.process import Fork, ready_on
 from tautolog.net.addresses import join, read_listeners, write_listeners
@@ -160,6 +161,8 @@ def configure(plan: Plan) -> dict[int, Path]:
             )
     cluster_id, joining = _members(plan)
     listeners = _listeners(plan)
+    if plan.settings.get(URL):
+        _check_store(plan)
     settings = _with_login_of_nodes(plan.settings, [name for name in listeners[1] if name != CONTROLLERS])
     voters = ",".join(f"{number}@{join(*listeners[number][CONTROLLERS])}" for number in numbers)
     paths = {}
@@ -193,6 +196,25 @@ def configure(plan: Plan) -> dict[int, Path]:
         except OSError as error:
             raise Refused(f"{paths[number]} cannot be written: {error.strerror}") from None
     return paths
+
+
+def _check_store(plan: Plan) -> None:
+    """Raise `Refused` once for all brokers. The check runs in a fork, because the later forks would lack the threads of obstore."""
+    from tautolog.net.stores.opening import checked_store  # noqa: PLC0415  # most clusters start without it
+
+    exists = any(plan.data.glob(f"*/{MARKER}"))
+
+    def try_store() -> None:
+        try:
+            checked_store(plan.settings[URL], 0, (lambda _text: None) if exists else None)  # each broker warns
+        except Refused as refusal:
+            sys.stdout.write(str(refusal))
+
+    process = Fork(try_store, signal.SIGKILL)
+    refusal = process.output.read()
+    process.wait()
+    if refusal:
+        raise Refused(refusal)
 
 
 def _members(plan: Plan) -> tuple[str, set[int]]:

@@ -89,7 +89,15 @@ class Metrics:
     async def everything(self) -> list[Family]:
         """All metrics."""
         found = [*await self.clients(), *await self._groups()]
-        for part in (self._topics, self._requests, self._replicas, self._logs, self._controller, self._health):
+        for part in (
+            self._topics,
+            self._requests,
+            self._replicas,
+            self._logs,
+            self._remote,
+            self._controller,
+            self._health,
+        ):
             found += part()
             await asyncio.sleep(0)  # clients are served between the parts
         return found
@@ -164,6 +172,21 @@ class Metrics:
         ):
             rows = [(partition.topic, partition.index, getattr(partition.log, field)) for partition in held]
             yield Family(f"kafka_log_log_{name}", text, ["topic", "partition"], rows)
+
+    def _remote(self) -> Iterator[Family]:
+        store = self._broker.object_store
+        if not store.url:
+            return
+        yield _single(
+            "tautolog_remote_storage_up", "0 while the requests to the object store fail.", not store.outages.reason
+        )
+        for name, field, text in (
+            ("requests", "requests", "Finished requests to the object store."),
+            ("failures", "failures", "Requests to the object store that failed or got no answer."),
+            ("bytes", "size_bytes", "Bytes that were written to the object store or read from it."),
+        ):
+            rows = [(operation, getattr(counts, field)) for operation, counts in store.outages.counts.items()]
+            yield Family(f"tautolog_remote_storage_{name}_total", text, ["operation"], rows)
 
     def _controller(self) -> Iterator[Family]:
         """Only the active controller reports the numbers of the cluster. So the sum over all nodes is right."""

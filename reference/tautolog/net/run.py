@@ -28,6 +28,7 @@ from tautolog.core.node import CONTROLLERS, Address
 from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.core.quorum.discovery import Discovery, Found
 from tautolog.core.quorum.records import Voter, VoterEndpoint
+from tautolog.core.remote.port import URL
 from tautolog.core.security.audit import AUDIT
 from tautolog.core.services import CLIENTS
 from tautolog.net import allocator, collector
@@ -51,6 +52,7 @@ from tautolog.net.server import Endpoint, Server, explain
 from tautolog.net.storage import FileStorage
 
 if TYPE_CHECKING:
+    from tautolog.net.store_calls import Backend
     from tautolog.web import WebServer
 
 _log = logging.getLogger("tautolog")
@@ -193,6 +195,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
     with contextlib.ExitStack() as stack:
         listeners = _Listeners(options, stack)
         web = _serve_http(options, stack)
+        object_store = _object_store(options)
         found: Found | None = None
         if _must_search(options):
             with asyncio.Runner(loop_factory=_fast_loop()) as runner:
@@ -230,6 +233,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
                 now=now,
                 say=_say,
                 secured=listeners.secured(),
+                object_store=object_store,
             )
             server.driver.stops_on_bugs = os.environ.get(STOP_ON_BUG) == "1"
             _observe(options, broker, server, web, DiskProbe(broker, server, storage, options.data))
@@ -253,6 +257,19 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
         if error is None:
             stopped_cleanly(options.data)
         return error
+
+
+def _object_store(options: Options) -> Backend | None:
+    """Open and check the store of `remote.storage.url`. Raises `Refused`."""
+    if not (url := options.settings.get(URL)):
+        return None
+    from tautolog.net.stores.opening import StoreBackend, checked_store  # noqa: PLC0415  # most brokers start without it
+
+    if "://" not in url and Path(url).resolve().is_relative_to(options.data.resolve()):
+        raise Refused(f"{URL}: {url} is in the data directory; choose a directory on another disk")
+    # A node with an empty disk may replace one of a cluster that exists.
+    is_new = not options.in_cluster and not (options.data / MARKER).exists()
+    return StoreBackend(checked_store(url, options.node_id or 1, None if is_new else partial(_say, "warning")))
 
 
 def _follow_configs(broker: Broker, security: Security) -> None:

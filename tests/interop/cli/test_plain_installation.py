@@ -6,8 +6,10 @@ import sys
 
 import pytest
 
+from support import s3_server
 from tautolog.cli.main import COMMANDS
 from tautolog.extras import EXTRAS
+from tautolog.local.ports import free_port
 
 HIDDEN = [*EXTRAS, "crc32c", "cryptography", "dask", "lz4", "snappy", "uvloop", "zstandard", "confluent_kafka"]
 PROGRAM = f"""
@@ -51,6 +53,7 @@ QUICK = {
     "fsck .": 64,  # no data directory
     "recover . --lost 1,2": 64,  # same
     "serve --set num.partitions=0": 64,
+    "serve --listen 127.0.0.1:0 --remote-storage s3://bucket": "remote",
     "console --store memory:": 64,
     "console --store sqlite:///a": "worker",
     "consume {name} --schema-registry http://{address}": "schemas",
@@ -78,7 +81,7 @@ def run_all(expected, broker, folder):
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM, json.dumps(lines)],
         cwd=folder,
-        env={"TAUTOLOG_BOOTSTRAP": broker.bootstrap},
+        env={"TAUTOLOG_BOOTSTRAP": broker.bootstrap, **s3_server.environment(free_port())},
         capture_output=True,
         text=True,
         check=True,

@@ -95,3 +95,44 @@ def test_requests_are_events_for_faults(world):
     broker.call("get", "key", 0, 1)
     broker.call("delete", ["key"])
     assert seen == [(name, "broker-1", name != "uploading") for name in wanted]
+
+
+# what the operator sees
+
+
+def kinds(broker):
+    return [problem.kind for problem in broker.process.node.problems.now()]
+
+
+def test_single_failure_is_no_problem(world):
+    broker = OneBroker(world)
+    world.store.troubles.append(Trouble(refused=ALL))
+    broker.call("get", "key", 0, 1)
+    world.store.troubles.clear()
+    assert not world.run_for(10_000, lambda: bool(kinds(broker)))
+    assert broker.process.node.object_store.outages.counts["get"].failures == 1
+
+
+def test_outage_is_a_problem_and_two_lines_in_the_log_even_if_nobody_tries_again(world):
+    broker, lines = OneBroker(world), []
+    world.on_report = lambda _process, level, text: lines.append((level, text))
+    world.store.troubles.append(Trouble(refused=ALL))
+    broker.call("get", "key", 0, 1)
+    world.run_for(200_000)
+    assert kinds(broker) == ["remote-storage-down"]
+    world.store.troubles.clear()
+    world.run_for(4000)
+    assert kinds(broker) == []
+    assert [level for level, text in lines if "remote storage" in text] == ["error", "info"]
+
+
+def test_store_that_refuses_only_uploads_stays_a_problem_until_one_succeeds(world):
+    broker = OneBroker(world)
+    world.store.troubles.append(Trouble(late=ALL))
+    for _ in range(2):
+        broker.call("put", "key", b"")
+        world.run_for(10_000)
+    assert kinds(broker) == ["remote-storage-down"]
+    world.store.troubles.clear()
+    broker.call("put", "key", b"")
+    assert kinds(broker) == []

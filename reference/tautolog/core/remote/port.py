@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.remote.outages import Outages
 from tautolog.core.runtime import Runtime
 from tautolog.core.store_calls import (
     MOST_KEYS,
@@ -22,6 +23,7 @@ from tautolog.core.store_calls import (
     Page,
     Put,
     StoreFailure,
+    StoreOutcome,
     StoreRequest,
     is_key,
 )
@@ -39,6 +41,7 @@ class ObjectStore:
         self._runtime = runtime
         self.url = config.get_str(URL)
         """The address of the store, or an empty string."""
+        self.outages = Outages(runtime, self.url)
 
     def put(
         self, key: str, data: bytes, then: Callable[[StoreFailure | None], None], *, timeout_ms: int | None = None
@@ -82,10 +85,17 @@ class ObjectStore:
         self._call(ListFolders(folder), then, timeout_ms)
 
     def _call(self, request: StoreRequest, then: Callable[[Any], None], timeout_ms: int) -> None:
+        kind, began_ms = type(request), self._runtime.now.monotonic_ms
+        size_bytes = len(request.data) if isinstance(request, Put) else 0
+
+        def answered(outcome: StoreOutcome) -> None:
+            self.outages.note(kind, size_bytes, began_ms, outcome)
+            then(outcome)
+
         if self.url:
-            self._runtime.call_store(request, then, timeout_ms)
+            self._runtime.call_store(request, answered, timeout_ms)
         else:
-            self._runtime.after(0, lambda: then(StoreFailure(f"this broker has no {URL}")))
+            self._runtime.after(0, lambda: answered(StoreFailure(f"this broker has no {URL}")))
 
 
 def _time_for(size: int) -> int:

@@ -1,0 +1,167 @@
+"""S3, Google Cloud Storage and Azure, through obstore. It reads the credentials and the endpoint from the environment.
+
+Its requests run in its own threads. It repeats one after a lost connection, a server error or throttling, with growing pauses.
+
+No text of the library or the server is passed on. S3 repeats the access key and the session token in its errors, and the address of a
+request to Azure can contain a token. `explain` takes only the status and the name of the error from them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import timedelta
+from typing import Any, Final
+
+import obstore
+from obstore.exceptions import BaseError
+from obstore.store import from_url
+
+from tautolog.core.store_calls import (
+    MOST_KEYS,
+    Delete,
+    Get,
+    ListFolders,
+    ListObjects,
+    NotFound,
+    Page,
+    Put,
+    StoredObject,
+    StoreOutcome,
+    StoreRequest,
+    is_key,
+)
+from tautolog.net.stores.store import StoreError
+
+RETRIES: Final = 3
+"""The pauses add up to about a second. The core repeats for longer, and says meanwhile that the store is down."""
+SINGLE_DELETIONS: Final = 16
+_NO_BUCKET: Final = frozenset({"NoSuchBucket", "ContainerNotFound"})
+_CREDENTIALS: Final = {
+    "s3": "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+    "gs": "GOOGLE_APPLICATION_CREDENTIALS",
+    "az": "AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY",
+}
+_CAUSES: Final = {
+    "connection refused": "the connection is refused",
+    "dns error": "the name of its host is unknown",
+    "certificate": "its certificate is not trusted",
+    "timedout": "it does not answer",
+    "timed out": "it does not answer",
+}
+_OF_TOKENS: Final = ("/latest/api/token", "/latest/meta-data/", "/computeMetadata/", "/metadata/identity/")
+"""The paths at which a machine of a cloud gets its credentials, if the environment has none."""
+
+
+class CloudStore:
+    """The store at an address with a scheme. Raises `StoreError` if the environment has a wrong setting."""
+
+    def __init__(self, url: str) -> None:
+        self._scheme = url.partition(":")[0]
+        try:
+            self._store = from_url(
+                url,
+                # Only an endpoint that the operator has written with http:// is without TLS. The caller has the timeouts.
+                client_options={"allow_http": True, "timeout": timedelta(days=1)},
+                retry_config={"max_retries": RETRIES, "retry_timeout": timedelta(seconds=20)},
+            )
+        except (BaseError, ValueError, OSError):
+            text = f"a variable of its cloud is missing or invalid; check {_CREDENTIALS[self._scheme]} and the others"
+            raise StoreError(text, lasting=True) from None
+
+    async def execute(self, request: StoreRequest) -> StoreOutcome:
+        """Carry out a request. Raises `StoreError`."""
+        try:
+            match request:
+                case Put(key, data):
+                    await obstore.put_async(self._store, key, data, use_multipart=False)
+                case Get():
+                    return await self._get(request)
+                case Delete(keys) if keys:
+                    await self._delete(keys)
+                case ListObjects(folder, after):
+                    return await self._list(folder, after)
+                case ListFolders(folder):
+                    found = await obstore.list_with_delimiter_async(self._store, folder or None)
+                    return sorted(filter(is_key, (path.rpartition("/")[2] for path in found["common_prefixes"])))
+        except Exception as error:  # noqa: BLE001  # the library has many kinds, and each may contain a secret
+            raise explain(str(error), self._scheme) from None
+        return None
+
+    async def _get(self, request: Get) -> bytes | NotFound:
+        key, start, length = request
+        options: Any = {"range": (start, start + length)} if length else {"range": {"offset": start}} if start else None
+        try:
+            answer = await obstore.get_async(self._store, key, options=options)
+            return (await answer.bytes_async()).to_bytes()
+        except FileNotFoundError as error:
+            if not _is_missing_object(error):
+                raise
+            return NotFound()
+        except BaseError as error:
+            if _status(str(error)) != "416":  # the range begins at the end of the object, or after it
+                raise
+            return b""
+
+    async def _delete(self, keys: Sequence[str]) -> None:
+        """Google and Azure refuse to delete a missing object, and then the library leaves the other keys."""
+        try:
+            await obstore.delete_async(self._store, list(keys))
+        except FileNotFoundError as error:
+            if not _is_missing_object(error):
+                raise
+            for start in range(0, len(keys) if len(keys) > 1 else 0, SINGLE_DELETIONS):
+                await asyncio.gather(*(self._delete([key]) for key in keys[start : start + SINGLE_DELETIONS]))
+
+    async def _list(self, folder: str, after: str) -> Page:
+        """The library asks for the next pages of the server until it has a chunk. Objects with foreign names are left out."""
+        chunks = obstore.list(self._store, folder or None, offset=after or None, chunk_size=MOST_KEYS)
+        with suppress(StopAsyncIteration):
+            while chunk := await anext(chunks):
+                objects = [
+                    StoredObject(one["path"], one["size"], int(one["last_modified"].timestamp() * 1000))
+                    for one in chunk
+                    if is_key(one["path"])
+                ]
+                if objects:
+                    return Page(objects, len(chunk) == MOST_KEYS)
+        return Page([], more=False)
+
+
+def explain(text: str, scheme: str) -> StoreError:
+    """Turn the text of an exception of obstore into a short reason without secrets."""
+    status, code = _status(text), _code(text)
+    answer = " ".join(filter(None, (status, code)))
+    if any(path in text for path in _OF_TOKENS):
+        return StoreError(f"there are no credentials; set {_CREDENTIALS[scheme]}, or give the machine a role")
+    if code in _NO_BUCKET or status == "404":
+        return StoreError(f"the bucket does not exist ({answer})", lasting=True)
+    if "redirect without LOCATION" in text or code in {"AuthorizationHeaderMalformed", "PermanentRedirect"}:
+        return StoreError("the bucket is in another region; set AWS_REGION", lasting=True)
+    if code == "RequestTimeTooSkewed":
+        return StoreError(f"the clock of this machine is wrong ({answer})")
+    if status in {"401", "403"} or code in {"InvalidToken", "ExpiredToken"}:
+        return StoreError(
+            f"access is refused ({answer}); check {_CREDENTIALS[scheme]}, and the permissions", lasting=True
+        )
+    if status:
+        return StoreError(f"it answers {answer}")
+    causes = (cause for word, cause in _CAUSES.items() if word in text.lower())
+    return StoreError(next(causes, "the request has failed without a valid answer"))
+
+
+def _is_missing_object(error: FileNotFoundError) -> bool:
+    """A missing bucket has the same status, but says nothing about the object."""
+    return _code(str(error)) not in _NO_BUCKET
+
+
+def _status(text: str) -> str:
+    found = re.search(r"status code: (\d{3})|status: (\d{3})", text)
+    return "" if found is None else found[1] or found[2]
+
+
+def _code(text: str) -> str:
+    found = re.search(r"<Code>([A-Za-z]{1,60})</Code>", text)
+    return "" if found is None else found[1]

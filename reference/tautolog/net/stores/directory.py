@@ -1,0 +1,175 @@
+"""A directory as an object store, usually a network file system that all brokers mount.
+
+The local copy of a segment is deleted after its upload, so a put ends only when the file and all names above it are durable. A file is
+written in `UPLOADS` and then renamed, so that it appears whole.
+
+`UPLOADS` also shows that the file system is mounted. Without it each request fails. Otherwise uploads would fill the local disk below
+the mount point, and the next mount would hide them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import secrets
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+from tautolog.core.store_calls import (
+    MOST_KEYS,
+    Delete,
+    Get,
+    ListFolders,
+    ListObjects,
+    NotFound,
+    Page,
+    Put,
+    StoredObject,
+    StoreOutcome,
+    StoreRequest,
+    is_key,
+)
+from tautolog.net.directory import sync_folder
+from tautolog.net.stores.store import StoreError
+
+UPLOADS: Final = ".uploads"
+ABANDONED_S: Final = 3600
+"""A file in `UPLOADS` that is this old belongs to a process that has died. If not, its put fails."""
+MOST_THREADS: Final = 64
+"""A thread that waits for a dead file server cannot be stopped, so each timeout leaves one behind."""
+_ATTEMPTS: Final = 5
+_LASTING: Final = frozenset({errno.EACCES, errno.EPERM, errno.ENOTDIR, errno.EEXIST})
+
+
+class DirectoryStore:
+    """The store in `root`. With `create`, its first request creates the directory, but not its parent."""
+
+    def __init__(self, root: Path, *, create: bool) -> None:
+        self._root = root
+        self._create = create
+        self._threads = threading.Semaphore(MOST_THREADS)
+        self._next_sweep = 0.0
+
+    async def execute(self, request: StoreRequest) -> StoreOutcome:
+        """Carry out a request in a thread. It is no thread of a pool, because Python would wait for those at its exit."""
+        if not self._threads.acquire(blocking=False):
+            raise StoreError("the file system does not answer")
+        future: Future[StoreOutcome] = Future()
+        future.set_running_or_notify_cancel()
+        threading.Thread(target=self._run, args=(request, future), daemon=True).start()
+        return await asyncio.wrap_future(future)
+
+    def _run(self, request: StoreRequest, future: Future[StoreOutcome]) -> None:
+        try:
+            future.set_result(self._execute(request))
+        except OSError as error:
+            future.set_exception(StoreError((error.strerror or str(error)).lower(), lasting=error.errno in _LASTING))
+        except Exception as error:  # noqa: BLE001  # the caller gets it
+            future.set_exception(error)
+        finally:
+            self._threads.release()
+
+    def _execute(self, request: StoreRequest) -> StoreOutcome:
+        self._check_root()
+        match request:
+            case Put(key, data):
+                self._put(self._root / key, data)
+            case Get(key, start, length):
+                try:
+                    with (self._root / key).open("rb") as file:
+                        file.seek(start)
+                        return file.read(length)
+                except (FileNotFoundError, IsADirectoryError, NotADirectoryError):
+                    return NotFound()
+            case Delete(keys):
+                self._delete(keys)
+            case ListObjects(folder, after):
+                objects = list(islice(self._walk(folder, after), MOST_KEYS))
+                return Page(objects, len(objects) == MOST_KEYS)
+            case ListFolders(folder):
+                return sorted(entry.name for _, entry in self._entries(folder) if entry.is_dir())
+        return None
+
+    def _check_root(self) -> None:
+        uploads = self._root / UPLOADS
+        if self._create:
+            self._create = False
+            if self._root.parent.exists():
+                self._root.mkdir(0o700, exist_ok=True)
+                uploads.mkdir(exist_ok=True)
+                sync_folder(self._root)
+                with suppress(PermissionError):  # then another user has created the directory
+                    sync_folder(self._root.parent)
+        if not uploads.is_dir():
+            reason = f"it has no folder {UPLOADS}" if self._root.exists() else "it does not exist"
+            raise StoreError(f"{reason}; is its file system mounted?")
+
+    def _put(self, path: Path, data: bytes) -> None:
+        self._sweep()
+        temporary = self._root / UPLOADS / secrets.token_hex(16)
+        try:
+            with temporary.open("xb") as file:
+                file.write(data)
+                file.flush()
+                os.fsync(file.fileno())
+            for attempts_left in reversed(range(_ATTEMPTS)):
+                try:
+                    path.parent.mkdir(parents=True, exist_ok=True)
+                    temporary.replace(path)
+                    break
+                except (FileNotFoundError, FileExistsError):  # a deletion may remove the folder while it is empty
+                    if not attempts_left:
+                        raise
+        except OSError:
+            temporary.unlink(missing_ok=True)
+            raise
+        # Another process may have created a folder and died before its sync.
+        for folder in path.relative_to(self._root).parents:
+            sync_folder(self._root / folder)
+
+    def _sweep(self) -> None:
+        """Remove abandoned files, at the first put and then now and then."""
+        if time.monotonic() >= self._next_sweep:
+            self._next_sweep = time.monotonic() + ABANDONED_S / 4
+            for path in (self._root / UPLOADS).iterdir():
+                with suppress(OSError):
+                    if path.stat().st_mtime < time.time() - ABANDONED_S:
+                        path.unlink()
+
+    def _delete(self, keys: Sequence[str]) -> None:
+        for key in keys:
+            with suppress(FileNotFoundError, NotADirectoryError):
+                (self._root / key).unlink()
+        for folder in {Path(key).parent for key in keys}:
+            with suppress(FileNotFoundError, NotADirectoryError):
+                sync_folder(self._root / folder)
+            with suppress(OSError):  # it is not empty
+                for empty in (folder, *folder.parents)[:-1]:
+                    (self._root / empty).rmdir()
+
+    def _entries(self, folder: str) -> list[tuple[str, os.DirEntry[str]]]:
+        """The entries of a folder with their keys, in the order of the keys. That of a folder ends with a slash."""
+        try:
+            with os.scandir(self._root / folder) as entries:
+                found = {f"{folder}/{one.name}".lstrip("/"): one for one in entries if is_key(one.name)}
+        except (FileNotFoundError, NotADirectoryError):
+            return []
+        found.pop(UPLOADS, None)
+        return sorted((key + "/" * entry.is_dir(), entry) for key, entry in found.items())
+
+    def _walk(self, folder: str, after: str) -> Iterator[StoredObject]:
+        for key, entry in self._entries(folder):
+            if key.endswith("/"):
+                if key > after or after.startswith(key):
+                    yield from self._walk(key[:-1], after)
+            elif key > after:
+                with suppress(FileNotFoundError):
+                    status = entry.stat()
+                    yield StoredObject(key, status.st_size, status.st_mtime_ns // 1_000_000)

@@ -1,0 +1,80 @@
+"""Opens the store that an address names, checks it at the start of a broker, and connects it to the broker's calls."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from tautolog.core.remote.port import URL
+from tautolog.core.store_calls import Delete, Get, ListObjects, Put, StoreFailure, StoreOutcome, StoreRequest
+from tautolog.extras import how_to_install
+from tautolog.net.directory import Refused
+from tautolog.net.stores.directory import DirectoryStore
+from tautolog.net.stores.store import Store, StoreError
+
+CHECK_S: Final = 10
+CHECKS: Final = "start-checks"
+"""The folder of the objects that `checked_store` writes and deletes."""
+
+
+def open_store(url: str, *, create: bool = False) -> Store:
+    """Return the store at the result of `normal_url`, without a request. Raises `StoreError`."""
+    if "://" not in url:
+        return DirectoryStore(Path(url), create=create)
+    try:
+        from tautolog.net.stores.cloud import CloudStore  # noqa: PLC0415  # an extra
+    except ModuleNotFoundError:
+        raise StoreError(f"it needs obstore: {how_to_install('remote')}", lasting=True) from None
+    return CloudStore(url)
+
+
+def checked_store(url: str, node_id: int, warn: Callable[[str], None] | None) -> Store:
+    """Open a store, and try each kind of request. Raises `Refused` if the address, the credentials or the permissions are wrong.
+
+    A store that does not answer may be only down, which must not keep a cluster from serving its recent records. Then `warn` gets a
+    sentence. It is None for a new cluster, which is refused, because a wrong endpoint is more likely there.
+    """
+    try:
+        store = open_store(url, create=True)
+        try:
+            asyncio.run(_try_requests(store, f"{CHECKS}/{node_id}"))
+        except StoreError as error:
+            if error.lasting or warn is None:
+                raise
+            warn(
+                f"the remote storage {url} cannot be used: {error}; the broker starts, and tries again when it needs it"
+            )
+    except StoreError as error:
+        raise Refused(f"{URL}: {url} cannot be used: {error}") from None
+    return store
+
+
+async def _try_requests(store: Store, key: str) -> None:
+    try:
+        async with asyncio.timeout(CHECK_S):
+            # The list comes first, because some servers create a mistyped bucket at the first put.
+            for request in (ListObjects(CHECKS), Put(key, b"check"), Get(key, 0, 1), Delete([key])):
+                await store.execute(request)
+    except TimeoutError:
+        raise StoreError(f"no answer in {CHECK_S} s") from None
+
+
+class StoreBackend:
+    """A real store for `tautolog.net.store_calls`."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    def begin(self, request: StoreRequest, done: Callable[[StoreOutcome], None]) -> Callable[[], object]:
+        """Begin a request in a task. The returned function keeps the task alive, and cancels it."""
+
+        async def execute() -> None:
+            try:
+                outcome = await self._store.execute(request)
+            except StoreError as error:
+                outcome = StoreFailure(str(error))
+            done(outcome)
+
+        return asyncio.get_running_loop().create_task(execute()).cancel

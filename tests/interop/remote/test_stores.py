@@ -1,0 +1,221 @@
+"""The real stores keep the guarantees of the port, and explain their failures without secrets."""
+
+import asyncio
+import os
+import shutil
+import threading
+import traceback
+
+import pytest
+
+from support.command import command
+from support.s3_server import KEY, SECRET
+from support.scripted_s3 import ScriptedS3, error
+from tautolog.core.store_calls import Delete, Get, ListFolders, ListObjects, NotFound, Put
+from tautolog.local.process import StartError
+from tautolog.net.directory import Refused
+from tautolog.net.stores import cloud, directory
+from tautolog.net.stores.opening import checked_store, open_store
+from tautolog.net.stores.store import StoreError
+
+S3 = "s3://history/prefix"
+
+
+def run(store, *requests):
+    """Return the outcome of the last request."""
+
+    async def in_turn():
+        return [await store.execute(request) for request in requests][-1]
+
+    return asyncio.run(in_turn())
+
+
+def listed(store, folder):
+    keys, more = [], True
+    while more:
+        objects, more = run(store, ListObjects(folder, keys[-1] if keys else ""))
+        keys += [one.key for one in objects]
+    return keys
+
+
+def test_reads_are_ranged_and_a_missing_object_is_no_failure(url):
+    store = open_store(url, create=True)
+    run(store, Put("a/b+c=2E", b"old"), Put("a/b+c=2E", b"0123456789"))
+    parts = [(0, None), (7, None), (2, 3), (8, 5), (10, 1), (12, None)]
+    assert [run(store, Get("a/b+c=2E", *part)) for part in parts] == [b"0123456789", b"789", b"234", b"89", b"", b""]
+    assert run(store, ListObjects("")).objects[0][:2] == ("a/b+c=2E", 10)
+    assert isinstance(run(store, Delete(["never/stored", "a/b+c=2E"]), Get("a/b+c=2E", 0, 1)), NotFound)
+    assert listed(store, "") == []
+
+
+def test_pages_have_each_object_of_their_folder_once(url, monkeypatch):
+    for module in (cloud, directory):
+        monkeypatch.setattr(module, "MOST_KEYS", 4)
+    store = open_store(url, create=True)
+    keys = [f"top/{folder}/{number}.data" for folder in ("1", "1-b", "10", "2") for number in range(5)]
+    run(store, *(Put(key, b"x") for key in [*keys, "topic/1", "to"]))
+    assert sorted(listed(store, "top")) == sorted(keys)
+    assert listed(store, "top/1") == keys[:5]
+    assert [run(store, ListFolders(folder)) for folder in ("", "top", "none")] == [
+        ["top", "topic"],
+        ["1", "1-b", "10", "2"],
+        [],
+    ]
+
+
+@pytest.mark.nightly
+def test_list_of_s3_continues_after_the_first_page_of_the_server(s3):
+    store, keys = open_store(s3.url), [f"many/{number:04}" for number in range(1005)]
+    run(store, *(Put(key, b"") for key in keys))
+    assert listed(store, "many") == keys
+    run(store, Delete(keys[:1000]))
+    assert listed(store, "many") == keys[1000:]
+
+
+# a directory
+
+
+def test_put_syncs_the_file_before_its_name_and_then_each_folder(tmp_path, monkeypatch):
+    store, synced = open_store(str(tmp_path), create=True), []
+    run(store, ListFolders(""))
+    target = tmp_path / "a" / "b" / "key"
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append((os.fstat(descriptor).st_ino, target.exists())))
+    run(store, Put("a/b/key", b"x"))
+    assert synced == [(path.stat().st_ino, path != target) for path in (target, *target.parents[:3])]
+
+
+def test_directory_keeps_no_abandoned_upload_and_no_empty_folder(tmp_path):
+    uploads = tmp_path / directory.UPLOADS
+    uploads.mkdir()
+    for name in ("abandoned", "running"):
+        (uploads / name).touch()
+    os.utime(uploads / "abandoned", (0, 0))
+    run(open_store(str(tmp_path)), Put("a/b/key", b"x"), Delete(["a/b/key"]))
+    assert sorted(tmp_path.rglob("*")) == [uploads, uploads / "running"]
+
+
+@pytest.mark.parametrize("asked", [Put("key", b""), Get("key"), ListObjects(""), Delete(["key"])])
+def test_directory_that_is_no_longer_mounted_is_down_and_not_empty(tmp_path, asked):
+    store = open_store(str(tmp_path), create=True)
+    run(store, ListFolders(""))
+    shutil.rmtree(tmp_path / directory.UPLOADS)
+    with pytest.raises(StoreError, match="mounted"):
+        run(store, asked)
+    assert not any(tmp_path.iterdir())
+
+
+def test_file_system_that_hangs_blocks_neither_the_loop_nor_all_threads(tmp_path, monkeypatch):
+    monkeypatch.setattr(directory, "MOST_THREADS", 2)
+    store, answers = open_store(str(tmp_path), create=True), threading.Event()
+    monkeypatch.setattr(store, "_check_root", answers.wait)
+    try:
+        for _ in range(2):
+            with pytest.raises(TimeoutError):
+                asyncio.run(asyncio.wait_for(store.execute(Get("key")), 0.01))
+        with pytest.raises(StoreError, match="does not answer"):
+            run(store, Get("key"))
+    finally:
+        answers.set()
+
+
+# answers of a cloud
+
+
+def test_throttled_put_is_repeated_and_is_one_request_at_any_size(point_at):
+    answers = [error(503, "SlowDown"), error(429, "TooManyRequests"), (200, "")]
+    with ScriptedS3(lambda *_: answers.pop(0)) as server:
+        point_at(server.port)
+        run(open_store(S3), Put("key", bytes(6 << 20)))
+    assert server.requests == [("PUT", "/history/prefix/key")] * 3
+
+
+def test_deletion_goes_on_after_a_missing_object(point_at, monkeypatch):
+    """With single requests and status 404, as Google and Azure do it."""
+    monkeypatch.setenv("AWS_DISABLE_BULK_DELETE", "true")
+    with ScriptedS3(lambda _method, path, _: error(404, "NoSuchKey") if path.endswith("/0") else (204, "")) as server:
+        point_at(server.port)
+        run(open_store(S3), Delete([str(number) for number in range(30)]))
+    assert len(set(server.requests)) == 30
+
+
+@pytest.mark.parametrize(
+    ("answer", "text", "lasting"),
+    [
+        (error(403, "InvalidAccessKeyId"), "access is refused (403 InvalidAccessKeyId)", True),
+        (error(404, "NoSuchBucket"), "the bucket does not exist", True),
+        (error(301, "PermanentRedirect"), "set AWS_REGION", True),
+        (error(403, "RequestTimeTooSkewed"), "the clock", False),
+        (error(500, "InternalError"), "it answers 500 InternalError", False),
+    ],
+)
+def test_failure_is_short_and_has_no_credentials(point_at, monkeypatch, answer, text, lasting):
+    monkeypatch.setattr(cloud, "RETRIES", 0)
+    monkeypatch.setenv("AWS_SESSION_TOKEN", "session-token")
+    with ScriptedS3(lambda _method, _path, headers: (answer[0], f"{answer[1]}{headers}")) as server:  # S3 repeats them
+        point_at(server.port)
+        with pytest.raises(StoreError) as raised:
+            run(open_store(S3), Get("key"))
+    assert (text in str(raised.value), raised.value.lasting) == (True, lasting), raised.value
+    shown = "".join(traceback.format_exception(raised.value))
+    assert not any(secret in shown for secret in (KEY, SECRET, "session-token"))
+
+
+def test_missing_credentials_are_named(point_at, monkeypatch):
+    with ScriptedS3(lambda *_: (404, "")) as server:
+        point_at(server.port)  # it is also the metadata service, which the library asks instead
+        for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+            monkeypatch.delenv(name)
+        with pytest.raises(Refused, match="there are no credentials; set AWS_ACCESS_KEY_ID"):
+            checked_store(S3, 1, None)
+    assert server.requests == [("PUT", "/latest/api/token")]
+
+
+# the start of a broker
+
+
+@pytest.mark.parametrize(
+    ("address", "text"),
+    [
+        (f"s3://{KEY}:{SECRET}@bucket", "come from the environment"),
+        (f"az://container/prefix?sig={SECRET}", "come from the environment"),
+        ("ftp://bucket", "write s3://BUCKET/PREFIX"),
+        ("s3:/bucket", "write s3://BUCKET/PREFIX"),
+        ("s3://", "write s3://BUCKET/PREFIX"),
+        ("", "write s3://BUCKET/PREFIX"),
+        ("s3://bucket/a//b", "only letters"),
+        ("s3://fast--use1-az4--x-s3", "S3 Express"),
+    ],
+)
+def test_wrong_address_is_refused_without_being_repeated(tmp_path, address, text):
+    code, said = command("serve", "--data", tmp_path / "data", "--listen", "127.0.0.1:0", "--remote-storage", address)
+    assert (code, text in said, SECRET in said) == (64, True, False), said
+    assert not any(tmp_path.iterdir())
+
+
+@pytest.mark.slow
+def test_real_server_refuses_a_wrong_secret_and_a_wrong_bucket_even_for_a_cluster_that_exists(s3, monkeypatch):
+    checked_store(s3.url, 1, None)
+    assert listed(open_store(s3.url), "") == []
+    with pytest.raises(Refused, match="the bucket does not exist"):
+        checked_store("s3://mistyped/prefix", 1, print)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
+    with pytest.raises(Refused, match="access is refused"):
+        checked_store(s3.url, 1, print)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("brokers", [1, 3])
+def test_new_cluster_is_refused_in_one_sentence_if_the_store_does_not_answer(serve, tmp_path, brokers):
+    with pytest.raises(StartError):
+        serve(arguments=["--remote-storage", S3], brokers=brokers)
+    said = (tmp_path / "broker-0" / "broker.log").read_text(encoding="utf-8").splitlines()
+    assert said == [f"tautolog: remote.storage.url: {S3} cannot be used: the connection is refused"]
+    assert not (tmp_path / "broker-0" / "data").exists()
+
+
+@pytest.mark.slow
+def test_broker_with_data_starts_while_the_store_is_down(serve):
+    broker = serve()
+    broker.arguments = ["--remote-storage", S3]
+    assert "cannot be used: the connection is refused; the broker starts" in broker.restart().log_text()
+    assert broker.stop() == 0
