@@ -30,7 +30,7 @@ async def show(worker: Worker) -> None:
         async with open_store(worker.store, worker.group) as store:
             if not sys.stdout.isatty():
                 reports = await store.workers()
-                printing.show(COLUMNS, rows(reports))
+                printing.show(columns(reports), rows(reports))
                 if not reports:
                     printing.problem(f"no worker of {worker.group} sends reports to this store")
                 return
@@ -46,6 +46,11 @@ async def show(worker: Worker) -> None:
         return  # Ctrl-C
 
 
+def columns(reports: list[WorkerStatus]) -> tuple[str, ...]:
+    """Only a group with delayed messages has the column "waiting"."""
+    return (*COLUMNS[:-1], "waiting", COLUMNS[-1]) if any(report.waiting for report in reports) else COLUMNS
+
+
 def rows(reports: list[WorkerStatus]) -> list[tuple[object, ...]]:
     """One row for each partition. Only the first row of a worker has the values for the whole worker.
 
@@ -54,8 +59,10 @@ def rows(reports: list[WorkerStatus]) -> list[tuple[object, ...]]:
     [('host-7', 'orders-0', 3, 12.3, '50%', 90, 0, 0, 'waiting for messages'), ('host-7', 'orders-1', 0, '', '', '', '', '', '')]
     """
     found: list[tuple[object, ...]] = []
+    delays = "waiting" in columns(reports)
     for report in reports:
-        totals = (report.finished, report.retries, report.dead_letters, report.doing)
+        waiting = [sum(report.waiting.values()) if report.waiting else ""] if delays else []
+        totals = (report.finished, report.retries, report.dead_letters, *waiting, report.doing)
         about: tuple[object, ...] = (round(report.rate, 1), f"{report.busy:.0%}", *totals)
         partitions: list[tuple[str, object]] = [*sorted(report.lag.items())]
         for partition in partitions or [("", "")]:
@@ -72,7 +79,7 @@ def table(group: str, reports: list[WorkerStatus]) -> Table:
     drawn = Table(
         title=f"{group}: {printing.count(len(reports), 'worker')}, lag {lag:,}", box=None, title_justify="left"
     )
-    for name in COLUMNS:
+    for name in columns(reports):
         drawn.add_column(name, justify="left" if name in {"worker", "partition", "doing"} else "right")
     for row in rows(reports):
         drawn.add_row(*map(str, row))

@@ -39,6 +39,8 @@ ID_TOPIC: Final = "tautolog.id.topic"
 """A worker lets the id count only on this topic."""
 REDRIVEN: Final = "tautolog.redriven"
 """The header that marks a redriven message: its value is the place of the dead letter."""
+TIMESTAMP: Final = "tautolog.timestamp"
+"""A worker with `expires_after=` counts the age of a redriven message from this time."""
 DIGEST: Final = f"{ABOUT}sha256"
 """A stub has the hash of the key and the value of its message."""
 DESCRIBE_CONFIGS: Final = Api(api_keys.DESCRIBE_CONFIGS, 1, 4)
@@ -94,6 +96,8 @@ class Sources:
         own_id = given.get(ID) if given.get(ID_TOPIC) in {None, letter.source.encode()} else None
         identity = letter.header(ID) or own_id or f"{topic.id}:{letter.partition}:{letter.offset}".encode()
         ours = {ID: identity, ID_TOPIC: letter.source.encode(), REDRIVEN: letter.place.encode()}
+        if timestamp := letter.header(TIMESTAMP):
+            ours[TIMESTAMP] = timestamp
         dropped = {*ours, OMITTED, ORIGINAL}
         own = [(name, value) for name, value in message.headers if name not in dropped and not name.startswith(ABOUT)]
         partition = letter.partition if (letter.source, letter.partition) in topic.leaders else None  # or by its key

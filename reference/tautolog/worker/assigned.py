@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import groupby
@@ -17,6 +18,8 @@ from tautolog.worker.retries import FIRST_RUN, Pending, resumed
 from tautolog.worker.store import DeadLetter, Form, Known, Note, Partition, Progress, Revocable, Running
 from tautolog.worker.store.resume import MARK
 from tautolog.worker.subscription import Subscription
+
+log = logging.getLogger("tautolog.worker")
 
 MAX_SPAN = 100_000
 """The maximum number of messages after the first unfinished one. The worker must remember which of them are finished."""
@@ -77,6 +80,7 @@ class Assigned:
         careful: Even the first run of a message needs `Crashes.watch`.
         watched_until: The time until which runs are marked, from the first run on.
         marked: The marks of the runs that have not ended.
+        sort_out, before_commit: The hooks of `delay/`: for fetched messages, and for the records of a transaction.
         urgent, saving: The notes that runs wait for, and the lock for their write.
 
     """
@@ -118,6 +122,8 @@ class Assigned:
         self.marked: dict[int, Note] = {}
         self.urgent: dict[int, Note] = {}
         self.saving = asyncio.Lock()
+        self.sort_out: Callable[[Assigned, list[Message]], list[Message]] | None = None
+        self.before_commit: Callable[[Sequence[tuple[int, Record]]], None] | None = None
         self._timers: dict[Job, asyncio.TimerHandle] = {}
         self._running = 0
         self._keys: KeyOrder[Job] = KeyOrder()
@@ -219,8 +225,18 @@ class Assigned:
     def accept_messages(self, messages: list[Message]) -> list[Job]:
         """Create jobs for fetched messages. Return the jobs that may run now."""
         self.offsets.take([message.offset for message in messages])
-        jobs = self._resume(messages) if messages[0].offset < self._known_until else self._jobs(messages)
+        known = messages[0].offset < self._known_until
+        if known:
+            messages = self._resume(messages)
+        if self.sort_out:
+            messages = self.sort_out(self, messages)
+        jobs = self._jobs_of_begun(messages) if known or (self.sort_out and self.pending) else self._jobs(messages)
         return [job for job in jobs if self._keys.start(job.key, job)]
+
+    def refuse(self, message: Message, reason: str) -> None:
+        """In `sort_out`: let the job of this message write a dead letter."""
+        log.error("%s is a dead letter: %s", names([message]), reason)
+        self.pending[message.offset] = Pending(letter=DeadLetter(self.subscription.dead_letter, 0, reason))
 
     def finish(self, job: Job) -> Job | None:
         """Record that the job needs no more runs. Return the next job with its key, if one waits."""
@@ -232,16 +248,19 @@ class Assigned:
             return [Job(self, message.key, [message]) for message in messages]
         return [Job(self, BATCH_KEY, messages[at : at + batch]) for at in range(0, len(messages), batch)]
 
-    def _resume(self, messages: list[Message]) -> list[Job]:
-        """Skip the messages that an earlier worker has finished. Those that it had begun run singly, in their place in the order."""
+    def _resume(self, messages: list[Message]) -> list[Message]:
+        """Leave out the messages that an earlier worker has finished, and note what follows for those that it had begun."""
         finished = {message.offset for message in messages if self._known.is_finished(message.offset)}
         self.offsets.finish(finished)
         self.skipped += len(finished)
         left = [message for message in messages if message.offset not in finished]
-        begun = {message.offset: pending for message in left if (pending := self._pending_of(message.offset))}
-        self.pending |= begun
+        self.pending |= {message.offset: pending for message in left if (pending := self._pending_of(message.offset))}
+        return left
+
+    def _jobs_of_begun(self, messages: list[Message]) -> list[Job]:
+        """Messages for which something is pending run singly, in their place in the order."""
         jobs = []
-        for was_begun, group in groupby(left, lambda message: message.offset in begun):
+        for was_begun, group in groupby(messages, lambda message: message.offset in self.pending):
             for job in self._jobs(list(group)):
                 job.together = not was_begun
                 jobs.append(job)

@@ -107,6 +107,13 @@ class Backlog:
         """Continue at a later offset, after the waiting batches."""
         self._append(Batch(self.position, offset))
 
+    def drop(self) -> int:
+        """Take all batches without decoding them. Return the number of their records."""
+        count = sum(_FIELDS.unpack_from(one.body)[-1] if one.magic == MAGIC else 1 for one in self._batches if one.body)
+        self._batches.clear()
+        self.taken, self.fetched_bytes = self.position, 0
+        return count
+
     def take(self, count: int, room: int, room_to_open: int) -> Part:
         """Take up to `count` messages. The last one may pass `room` bytes. No batch is opened once `room_to_open` is used."""
         messages: list[Message] = []

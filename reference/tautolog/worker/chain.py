@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator
 import attrs
 
 from tautolog.worker.decoding import decoding
+from tautolog.worker.delay.delays import with_original_offsets
 from tautolog.worker.lifespan import living
 from tautolog.worker.options import Options
 from tautolog.worker.steps import Step
@@ -39,4 +40,5 @@ async def _compose(
     state: Step | None,
 ) -> Subscription:
     outer: list[Step | None] = [state, decoding(subscription)]
-    return attrs.evolve(subscription, outer=tuple(filter(None, outer)), inner=tuple(options.middlewares))
+    first = [with_original_offsets] if subscription.delayed else []
+    return attrs.evolve(subscription, outer=tuple(filter(None, outer)), inner=(*first, *options.middlewares))

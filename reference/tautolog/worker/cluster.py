@@ -150,7 +150,7 @@ class Cluster:
             log.warning("%s", text)
 
     async def _ask(self, address: Address, api: Api, request: Message, wait: float | None = None) -> tuple[int, Any]:
-        key = address, wait is not None
+        key = address, bool(wait)
         if key not in self._connections:
             self._connections[key] = Connection(address, self.settings)
         seconds = self.settings["request_timeout_ms"] / 1000

@@ -36,6 +36,8 @@ ID_HEADER = "tautolog.id"
 ID_TOPIC_HEADER = "tautolog.id.topic"
 REDRIVEN_HEADER = "tautolog.redriven"
 """`tautolog dead-letters redrive` adds these two: the topic for which the id was made, and the place of the dead letter."""
+TIMESTAMP_HEADER = "tautolog.timestamp"
+"""With `expires_after=`: the first timestamp of the message. A redriven record has a new one."""
 ORIGINAL_HEADER = "tautolog.original"
 OMITTED_HEADER = "tautolog.omitted"
 """Only a smaller form has these two: the place of the message, and the parts of it that are left out."""
@@ -79,11 +81,13 @@ def headers(message: Message, letter: DeadLetter, group: str) -> Headers:
         ID_HEADER: message.place if smallest and len(message.id) > SHORT_TEXT else message.id,
         f"{PREFIX}topic": message.topic,
         f"{PREFIX}partition": message.partition,
-        f"{PREFIX}offset": message.offset,
+        f"{PREFIX}offset": message.original_offset,
         f"{PREFIX}group": group,
         f"{PREFIX}delivery.count": letter.attempts,
         f"{PREFIX}message": letter.reason[:SHORT_TEXT] if smallest else letter.reason,
     }
+    if (message.first_timestamp or -1) > 0:
+        about[TIMESTAMP_HEADER] = message.first_timestamp
     if letter.form != Form.WHOLE:
         about[f"{PREFIX}sha256"] = fingerprint(message)
         about[ORIGINAL_HEADER] = message.place
@@ -92,7 +96,7 @@ def headers(message: Message, letter: DeadLetter, group: str) -> Headers:
     own = [
         (writable(name), value)
         for name, value in (() if smallest else message.headers)
-        if not name.startswith(PREFIX) and name not in ours
+        if not name.startswith(PREFIX) and name not in ours and name not in about
     ]
     return (*own, *((name, str(value).encode(errors="backslashreplace")) for name, value in about.items()))
 
@@ -153,7 +157,7 @@ class DeadLetters:
         partitions = await (await self._shared()).partitions_for(letter.topic)
         key, value = message.key, message.value
         if letter.form != Form.WHOLE:
-            place = f"{message.topic}:{message.partition}:{message.offset}"
+            place = f"{message.topic}:{message.partition}:{message.original_offset}"
             value = f"the message is not stored here: read it at {place}".encode()
             key = place.encode() if letter.form == Form.PLACE_ONLY else key
         fields: dict[str, Any] = {

@@ -41,5 +41,9 @@ class WorkerError(Exception):
     """The worker cannot continue. The text says in one sentence what happened, where, and what to do."""
 
 
+class CutOff(WorkerError):  # noqa: N818  # the state of the worker
+    """This worker cannot read its partitions, or cannot join the group. It may succeed later."""
+
+
 class UsageError(WorkerError):
     """The settings of the worker are wrong. No message was processed."""

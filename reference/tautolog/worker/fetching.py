@@ -15,8 +15,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, NamedTuple
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
+from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError
 
 from tautolog.client.protocol import EARLIEST, FETCH_BY_NAME, LATEST, Api
@@ -29,7 +30,6 @@ from tautolog.core.messages.offset_for_leader_epoch import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-from tautolog.worker.assigned import Assigned
 from tautolog.worker.backlog import Backlog, DamagedError
 from tautolog.worker.cluster import Cluster, by_topic
 from tautolog.worker.connection import UnsupportedError
@@ -59,7 +59,17 @@ MOVED = {
 """Errors that new metadata ends. They are part of each election."""
 
 
-class Source:
+class Readable(Protocol):
+    """A partition: one that the group has assigned, or one of a wait topic."""
+
+    topic_partition: TopicPartition
+    revoked: bool
+
+
+Place = TypeVar("Place", bound=Readable)
+
+
+class Source(Generic[Place]):
     """The reading of one partition.
 
     Attributes:
@@ -75,7 +85,7 @@ class Source:
 
     """
 
-    def __init__(self, partition: Assigned, uuid: bytes, known: Known, backlog: Backlog) -> None:
+    def __init__(self, partition: Place, uuid: bytes, known: Known, backlog: Backlog) -> None:
         self.partition = partition
         self.topic_partition = partition.topic_partition
         self.uuid = uuid
@@ -90,7 +100,7 @@ class Source:
         self.wanted = True
 
 
-class Reactions(NamedTuple):
+class Reactions(NamedTuple, Generic[Place]):
     """What the membership does for a fetcher.
 
     Attributes:
@@ -101,21 +111,21 @@ class Reactions(NamedTuple):
     """
 
     fail: Callable[[WorkerError], None]
-    truncated: Callable[[Assigned, int], None]
+    truncated: Callable[[Place, int], None]
     refresh: Callable[[], Awaitable[None]]
 
 
-class Fetcher:
+class Fetcher(Generic[Place]):
     """Sends the fetches of a worker."""
 
-    def __init__(self, cluster: Cluster, counters: Counters, reactions: Reactions) -> None:
+    def __init__(self, cluster: Cluster, counters: Counters, reactions: Reactions[Place]) -> None:
         self._cluster = cluster
         self._settings = cluster.settings
         self._counters = counters
         self._reactions = reactions
         self._committed = self._settings["isolation_level"] == "read_committed"
 
-    async def fetch(self, node: int, wanted: dict[Source, int], most_bytes: int, wait_ms: int) -> None:
+    async def fetch(self, node: int, wanted: dict[Source[Place], int], most_bytes: int, wait_ms: int) -> None:
         """Fetch so many bytes of each partition. Only the first partition with records may get more, for one large batch."""
         try:
             epochs = {source: self._cluster.leader(source.topic_partition).epoch for source in wanted}
@@ -133,7 +143,9 @@ class Fetcher:
             self._cluster.report(error)
             self._delay(list(wanted))
 
-    def _request(self, wanted: dict[Source, int], epochs: dict[Source, int], most: int, wait_ms: int) -> FetchRequest:
+    def _request(
+        self, wanted: dict[Source[Place], int], epochs: dict[Source[Place], int], most: int, wait_ms: int
+    ) -> FetchRequest:
         topics: dict[str, FetchTopic] = {}
         for source, size in wanted.items():
             name, number = source.topic_partition
@@ -149,7 +161,7 @@ class Fetcher:
             rack_id=self._settings["client_rack"] or "",
         )
 
-    def _receive(self, version: int, answer: Any, epochs: dict[Source, int]) -> list[Source]:
+    def _receive(self, version: int, answer: Any, epochs: dict[Source[Place], int]) -> list[Source[Place]]:
         """Add the records to the backlogs. Return the partitions whose position is outside their log."""
         by_id = version > FETCH_BY_NAME.highest
         asked = {
@@ -177,7 +189,7 @@ class Fetcher:
                 source.not_before = _now() + max(answer.throttle_time_ms, self._settings["retry_backoff_ms"]) / 1000
         return outside
 
-    def _accept(self, source: Source, data: Any, *, first: bool) -> None:
+    def _accept(self, source: Source[Place], data: Any, *, first: bool) -> None:
         source.answers += 1
         source.end = data.high_watermark
         if data.preferred_read_replica >= 0:
@@ -197,7 +209,7 @@ class Fetcher:
             source.not_before, source.replica = _now() + DAMAGED_SECONDS, (-1, 0.0)
             self._cluster.stale.set()
 
-    def _refused(self, source: Source, code: int) -> None:
+    def _refused(self, source: Source[Place], code: int) -> None:
         text = f"{source.partition} at offset {source.backlog.position}: {describe(topic_error(code, source.topic_partition.topic))}"
         if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             self._reactions.fail(WorkerError(f"messages cannot be read: {text}"))
@@ -206,12 +218,12 @@ class Fetcher:
         self._cluster.stale.set()
         self._delay([source])
 
-    def _delay(self, sources: Sequence[Source]) -> None:
+    def _delay(self, sources: Sequence[Source[Place]]) -> None:
         for source in sources:
             source.not_before = _now() + self._settings["retry_backoff_ms"] / 1000
             source.replica = -1, 0.0
 
-    async def _check_positions(self, node: int, epochs: dict[Source, int]) -> None:
+    async def _check_positions(self, node: int, epochs: dict[Source[Place], int]) -> None:
         """Ask a new leader whether its log has the batches that an earlier leader has sent."""
         asked = by_topic(
             (one.topic_partition, OffsetForLeaderPartition(one.topic_partition.partition, epoch, one.backlog.epoch))
@@ -233,7 +245,7 @@ class Fetcher:
             else:
                 source.checked_epoch = epoch
 
-    async def _find_positions(self, sources: Sequence[Source]) -> None:
+    async def _find_positions(self, sources: Sequence[Source[Place]]) -> None:
         """Continue partitions whose position is outside their log."""
         self._delay(sources)
         await self._reactions.refresh()  # a former leader that does not know of its successor has a short log, too
@@ -262,7 +274,7 @@ class Fetcher:
             else:
                 self._truncated(source, start if reset == "earliest" else end, f"its log ends at {end}")
 
-    def _skip_deleted(self, source: Source, start: int) -> None:
+    def _skip_deleted(self, source: Source[Place], start: int) -> None:
         """Continue at the oldest record, also with `auto_offset_reset="latest"`, which would lose all the others as well."""
         position = source.backlog.position
         finished = sum(len(range(max(one.start, position), min(one.stop, start))) for one in source.known.finished)
@@ -275,14 +287,14 @@ class Fetcher:
             )
         source.backlog.skip_to(start)
 
-    def _truncated(self, source: Source, offset: int, why: str) -> None:
+    def _truncated(self, source: Source[Place], offset: int, why: str) -> None:
         if not source.partition.revoked:
             position = source.backlog.position
             log.warning("%s was at offset %d, but %s: continuing at %d", source.partition, position, why, offset)
             self._reactions.truncated(source.partition, offset)
 
 
-def _needs_check(source: Source, epoch: int) -> bool:
+def _needs_check(source: Source[Place], epoch: int) -> bool:
     return source.backlog.epoch >= 0 and 0 <= source.checked_epoch < epoch
 
 

@@ -144,7 +144,10 @@ def identify(partition: Assigned, messages: Sequence[Message]) -> dict[Message, 
         else:
             if text:
                 one.ids.append(text)
-                one.keys.append(key_of(partition.log.topic_id, text))
+                one.keys.append(key_of(_topic_id(partition, message), text))
+        if message.origin and partition.held and not one.ids:  # a crash may have written it twice to the wait topic
+            one.ids.append(message.place)
+            one.keys.append(key_of_copy(partition, message, message.place))
         if one.ids:
             message.id = one.ids[0]
             found[message] = one
@@ -158,7 +161,11 @@ def key_of(*parts: str) -> str:
 
 def key_of_copy(partition: Assigned, message: Message, text: str) -> str:
     """The key that all redriven copies of this message have, if their header has the id `text`."""
-    return key_of(fingerprint(message), partition.log.topic_id, text)
+    return key_of(fingerprint(message), _topic_id(partition, message), text)
+
+
+def _topic_id(partition: Assigned, message: Message) -> str:
+    return message.origin.topic_id if message.origin else partition.log.topic_id
 
 
 def id_in_header(partition: Assigned, message: Message) -> str | None:
@@ -170,7 +177,7 @@ def id_in_header(partition: Assigned, message: Message) -> str | None:
     if topic := headers.get(ID_TOPIC_HEADER) or headers.get(f"{PREFIX}topic"):
         ours = topic == message.topic.encode()
     elif place := _PLACE.fullmatch(text):  # earlier versions did not name the topic, but their other headers do
-        ours = place[1] == partition.log.topic_id
+        ours = place[1] == _topic_id(partition, message)
     elif source := headers.get(REDRIVEN_HEADER):
         letters = source.decode(errors="replace").partition(":")[0]
         ours = letters in {partition.subscription.dead_letter, f"{message.topic}.dead"}

@@ -13,12 +13,12 @@ from typing import Any, Self
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
-from aiokafka.errors import KafkaError, NoError, TopicAlreadyExistsError, for_code
+from aiokafka.errors import InvalidReplicationFactorError, KafkaError, NoError, TopicAlreadyExistsError, for_code
 from aiokafka.structs import OffsetAndMetadata
 
 from tautolog.worker.errors import UsageError
 from tautolog.worker.message import NULL
-from tautolog.worker.refusals import AnswerError
+from tautolog.worker.refusals import DENIED, AnswerError
 
 NEVER_MS = 2**31 - 1
 ALL_TOPICS_MS = 300_000
@@ -101,13 +101,29 @@ class Admin(AIOKafkaAdminClient):  # type: ignore[misc]  # aiokafka has no types
             raise AnswerError(f"the coordinator of the group {group} answers with an error instead of its offsets")
         return {partition: offset for partition, offset in found.items() if offset.offset >= 0}
 
-    async def create_topic(self, name: str, partitions: int) -> None:
+    async def create_topic(self, name: str, partitions: int, configs: Mapping[str, str] | None = None) -> None:
         """Create a topic with the cluster's default replication factor, if it does not exist."""
-        answer = await self.create_topics([NewTopic(name, partitions, -1, replica_assignments={})])
+        answer = await self.create_topics(
+            [NewTopic(name, partitions, -1, replica_assignments={}, topic_configs=dict(configs or {}))]
+        )
         for _, code, *text in answer.topic_errors:
             error = for_code(code)
             if code and error is not TopicAlreadyExistsError:
                 raise error(*text) if issubclass(error, KafkaError) else KafkaError(error.__name__)
+
+    async def provide(self, kind: str, name: str, partitions: int, configs: Mapping[str, str] | None = None) -> None:
+        """Create a topic that the worker needs. Raises `KafkaError` if a later attempt may succeed, and else `UsageError`."""
+        try:
+            await self.create_topic(name, partitions, configs)
+        except DENIED as error:
+            raise UsageError(
+                f"the {kind} {name} cannot be created: permission denied ({error.message}): "
+                "create it, or allow the worker Create on it"
+            ) from error
+        except KafkaError as error:
+            if error.retriable or isinstance(error, InvalidReplicationFactorError):  # a broker may be restarting
+                raise
+            raise UsageError(f"the {kind} {name} cannot be created: {error}") from error
 
 
 def _accepted(client: type, settings: Mapping[str, Any]) -> dict[str, Any]:

@@ -24,7 +24,8 @@ from tautolog.worker.assigned import Assigned
 from tautolog.worker.cluster import Cluster
 from tautolog.worker.counters import Counters
 from tautolog.worker.dead_letters import DeadLetters
-from tautolog.worker.errors import WorkerError
+from tautolog.worker.delay.delays import Delays
+from tautolog.worker.errors import CutOff, WorkerError
 from tautolog.worker.fetching import Fetcher, Reactions
 from tautolog.worker.ids import Ids
 from tautolog.worker.leases import RENEW_SECONDS, Leases
@@ -55,10 +56,6 @@ FATAL = (*DENIED, InconsistentGroupProtocolError, InvalidGroupIdError, InvalidSe
 """Errors for which a retry does not help."""
 
 
-class CutOff(WorkerError):  # noqa: N818  # the state of the worker
-    """This worker cannot read its partitions, or cannot join the group. It may succeed later."""
-
-
 class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka has no types
     """A worker in its group. `joined` is set when the group has assigned partitions for the first time."""
 
@@ -77,12 +74,15 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._store = store
         self._history = history
         self._name = name_of()
-        self._cluster = Cluster(options.bootstrap, settings.of(options, self._name), options.subscriptions)
+        all_settings = settings.of(options, self._name)
+        self._admin = kafka.Admin(options.bootstrap, options.kafka)
+        self._delays = Delays(options, all_settings, self._admin, counters, history, self.leave)
+        subscriptions = self._delays.subscriptions
+        self._cluster = Cluster(options.bootstrap, all_settings, subscriptions)
         self._consumer = kafka.consumer(options.bootstrap, options.group, self._cluster.settings)
-        self._topics = Topics(options.subscriptions, self._cluster, self._consumer, self)
+        self._topics = Topics(subscriptions, self._cluster, self._consumer, self)
         new_producer = partial(kafka.producer, options.bootstrap, options.kafka)
         self._dead_letters = DeadLetters(new_producer, options.group)
-        self._admin = kafka.Admin(options.bootstrap, options.kafka)
         retrying = self._retrying = RetryingStore(store)
         owner = f"{self._name}-{uuid.uuid4().hex[:8]}"  # a restarted worker is another owner of leases
         self._leases = Leases(retrying, owner) if options.guarantee in {"lease", "inbox"} else None
@@ -94,7 +94,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._opener = Opener(
             options.group,
             options.guarantee,
-            options.subscriptions,
+            subscriptions,
             self._cluster,
             self._admin,
             self._consumer,
@@ -151,6 +151,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                         self._watch_topics(),
                         self._open_again(),
                         self._watch_stopping(),
+                        self._delays.run(),
                     )
                 ]
                 self._topics.subscribe()
@@ -186,6 +187,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
 
     async def _start(self, clients: contextlib.AsyncExitStack) -> None:
         clients.callback(self._cluster.close)
+        clients.callback(self._delays.close)
         started = (
             (self._admin, self._admin.close),
             (self._dead_letters, self._dead_letters.stop),
@@ -198,6 +200,8 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             await self._opener.note_partitions()
             for client, _ in started:
                 await client.start()
+                if client is self._admin and await self._delays.prepare():  # before the consumer looks for the topics
+                    await self._cluster.refresh()
         except FATAL as error:
             raise WorkerError(f"this worker cannot start: {describe(error)}") from error
         except KafkaError as error:
@@ -209,7 +213,8 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
 
     def _start_reading(self) -> None:
         self._outdated.clear()
-        self._reading = [self._tasks.create_task(self._open()), self._tasks.create_task(self._reader.run())]
+        routines = self._open(), self._reader.run(), self._delays.move(self._assigned)
+        self._reading = [self._tasks.create_task(routine) for routine in routines]
 
     async def _release_partitions(self) -> None:
         """End the work on all partitions: wait for running handlers, save and commit."""
@@ -263,6 +268,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             try:
                 for opened in await self._opener.open(waiting):
                     self._partitions[opened.partition.topic_partition] = opened.partition
+                    self._delays.attach(opened.partition)
                     self._reader.add(*opened)
             except FATAL as error:
                 self.leave(WorkerError(f"the partitions cannot be opened: {describe(error)}"))
@@ -350,4 +356,5 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             await self._reporter.report(
                 lag={str(one): max(0, end - one.offsets.committable) for one, end in known.items()},
                 ends={str(one): end for one, end in known.items()},
+                waiting=self._delays.waiting(),
             )

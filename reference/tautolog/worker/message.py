@@ -131,6 +131,13 @@ def writable(name: str) -> str:
         return name.encode(errors="backslashreplace").decode()
 
 
+class Origin(NamedTuple):
+    """Where a message was before its delay: the id of its topic, and its offset there."""
+
+    topic_id: str
+    offset: int
+
+
 class Message(Generic[Data_co]):
     """One message of a topic. A handler that takes a `Message[Order]` gets the value as an `Order` in `data`.
 
@@ -154,6 +161,10 @@ class Message(Generic[Data_co]):
     attempt: int = 1
     token: int | None = None
     transaction: Any = None
+    origin: Origin | None = None
+    first_timestamp: int | None = (
+        None  # with `expires_after=`: its dead letter keeps it, so that a redrive keeps its age
+    )
     _id: str | None = None
 
     def __init__(
@@ -195,8 +206,15 @@ class Message(Generic[Data_co]):
         )
 
     @property
+    def original_offset(self) -> int:
+        """For the worker: outside of its handler, the `offset` of a delayed message is that in the due topic."""
+        return self.origin.offset if self.origin else self.offset
+
+    @property
     def place(self) -> str:
         """Topic id, partition and offset."""
+        if self.origin:
+            return f"{self.origin.topic_id}:{self.partition}:{self.origin.offset}"
         return f"{self._log or f'{self.topic}:{self.partition}'}:{self.offset}"
 
     @property
@@ -227,4 +245,5 @@ def names(messages: Sequence[Message]) -> str:
     """
     first, last = messages[0], messages[-1]
     place = f"{first.topic}-{first.partition}"
-    return f"{place} offset {first.offset}" if first is last else f"{place} offsets {first.offset} to {last.offset}"
+    start, end = first.original_offset, last.original_offset
+    return f"{place} offset {start}" if first is last else f"{place} offsets {start} to {end}"

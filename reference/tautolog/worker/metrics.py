@@ -74,6 +74,11 @@ class Metrics(Collector):
                 lag.add_metric([self._group, report.worker, partition], messages)
         yield busy
         yield lag
+        waiting = GaugeMetricFamily("tautolog_worker_waiting", "Delayed messages that wait.", labels=[*names, "topic"])
+        for report in self._reports:
+            for topic, messages in report.waiting.items():
+                waiting.add_metric([self._group, report.worker, topic], messages)
+        yield waiting
 
 
 @contextlib.asynccontextmanager

@@ -219,8 +219,9 @@ class Opener:
         """Where partitions begin for which neither Kafka nor the store has an offset."""
         if not partitions:
             return {}
-        if self._reset == "none":
-            names = ", ".join(f"{partition.topic}-{partition.partition}" for partition in sorted(partitions))
+        own = [one for one in partitions if one.topic == self._subscriptions[one.topic].topic]  # no due topic
+        if own and self._reset == "none":
+            names = ", ".join(f"{partition.topic}-{partition.partition}" for partition in sorted(own))
             raise WorkerError(
                 f"the group {self._group} has no offset for {names}, and auto_offset_reset is 'none': "
                 "set one with tautolog group reset"
@@ -229,7 +230,11 @@ class Opener:
         if self._reset == "latest":
             await self.note_partitions()
             partitions = [partition for partition in partitions if partition.topic in self._cluster.topics]
-            firsts = {partition: self._first(partition.topic) for partition in partitions if partition not in outdated}
+            firsts = {
+                partition: self._first(partition.topic)
+                for partition in partitions
+                if partition in own and partition not in outdated
+            }
             known = await self._store.load(list(dict.fromkeys(firsts.values())))
             old = [partition for partition, first in firsts.items() if known[first].is_finished(partition.partition)]
         stable = self._cluster.settings["isolation_level"] == "read_committed"

@@ -43,10 +43,12 @@ from tautolog.worker.store import (
     StoreUnavailable,
 )
 from tautolog.worker.store.retrying import RetryingStore
+from tautolog.worker.times import DELIVER_AT, EXPIRES_AT, Times, now_ms
 
 log = logging.getLogger("tautolog.worker")
 
 OWN_MODULES = ("tautolog.worker.", "concurrent.futures.")
+CHECKED_HEADERS = frozenset((ID_HEADER, DELIVER_AT, EXPIRES_AT))
 CLOCK_SECONDS = 0.002
 """A timer may end this much too early."""
 FIRST_DELAY, LONGEST_DELAY = 0.5, 30.0
@@ -74,6 +76,7 @@ class Processor:
         lost: Called with a partition whose lease another worker has taken.
         counters: Counts the results.
         history: Records the events, or None.
+        clock_ms: Returns the time of day, for delay and expiry.
 
     """
 
@@ -91,6 +94,7 @@ class Processor:
         lost: Callable[[Assigned], None],
         counters: Counters,
         history: Operations | None,
+        clock_ms: Callable[[], int] = now_ms,
     ) -> None:
         self._store = store
         self._ids = ids
@@ -104,6 +108,7 @@ class Processor:
         self._counters = counters
         self._history = history
         self._crashes = Crashes(store)
+        self._times = Times(clock_ms)
         self._plain = guarantee in {"at-least-once", "lease"} and history is None
 
     async def process(self, job: Job) -> None:
@@ -155,7 +160,7 @@ class Processor:
             crashes.running += 1
             try:
                 plain = self._plain and partition.token is None and not partition.subscription.outer
-                if plain and not _may_have_ids(partition, messages):
+                if plain and not _needs_checks(partition, messages):
                     if records := await self._call(job, messages):
                         await self._deliver(records, messages)
                     self._counters.finished += len(messages)
@@ -250,12 +255,13 @@ class Processor:
         for message in messages:
             message.attempt = attempt
             message.token = partition.token
+        self._times.check(partition.subscription, messages)
         await through(partition.subscription.outer, messages, partial(self._call_unfinished, job, messages))
 
     async def _call_unfinished(self, job: Job, messages: list[Message]) -> None:
         """Call the handler for the messages that are not finished."""
         partition = job.partition
-        with recorded(self._history, messages):
+        with recorded(self._history, partition, messages):
             found = identify(partition, messages) if _may_have_ids(partition, messages) else None
             if not found:
                 await self._call_and_save(job, Claim(messages), 0)
@@ -277,9 +283,7 @@ class Processor:
             offsets, outbox = [message.offset for message in messages], Outbox(self._outgoing)
             await self._call_with(job, messages, outbox, outbox)
             for record in outbox.records:
-                if (
-                    record.topic == partition.topic_partition.topic
-                ):  # else the worker would skip it as a copy of its cause
+                if record.topic == partition.subscription.topic:  # else the worker would skip it as a copy of its cause
                     record.fields["headers"] = [one for one in record.fields["headers"] if one[0] != ID_HEADER]
             partition.finish_with(offsets, outbox.records)
         else:
@@ -423,10 +427,18 @@ class _Committed(Exception):  # noqa: N818  # the result of a run
         self.refusal = refusal
 
 
+def _needs_checks(partition: Assigned, messages: Sequence[Message]) -> bool:
+    for message in messages:
+        for name, _ in message.headers:
+            if name in CHECKED_HEADERS:
+                return True
+    return partition.subscription.id is not None or partition.subscription.expires_after is not None
+
+
 def _may_have_ids(partition: Assigned, messages: Sequence[Message]) -> bool:
     for message in messages:
         for name, _ in message.headers:
-            if name == ID_HEADER:
+            if name == ID_HEADER or (message.origin and partition.held):
                 return True
     return partition.subscription.id is not None
 
@@ -453,15 +465,12 @@ def trace_of_handler(error: BaseException) -> BaseException | None:
 
 
 @contextmanager
-def recorded(history: Operations | None, messages: Sequence[Message]) -> Iterator[None]:
+def recorded(history: Operations | None, partition: Assigned, messages: Sequence[Message]) -> Iterator[None]:
     """Record the processing of these messages in the history."""
     if history is None:
         yield
         return
-    events = [
-        ([f"{one.topic}-{one.partition}", one.offset], {"order-key": one.key.hex()} if one.key else {})
-        for one in messages
-    ]
+    events = [([str(partition), one.offset], {"order-key": one.key.hex()} if one.key else {}) for one in messages]
     if len(events) > 1:  # the time of each message in a batch is unknown, so all are recorded at the end
         yield
         for place, fields in events:

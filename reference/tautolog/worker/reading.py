@@ -14,14 +14,16 @@ from collections.abc import Callable
 from aiokafka import TopicPartition
 
 from tautolog.client.protocol import LATEST
+from tautolog.worker import fetching
 from tautolog.worker.assigned import Assigned, Job
 from tautolog.worker.backlog import Backlog
 from tautolog.worker.cluster import Cluster
-from tautolog.worker.fetching import Fetcher, Source
 from tautolog.worker.memory import Budget
 from tautolog.worker.store import Known
 
 log = logging.getLogger("tautolog.worker")
+
+Source = fetching.Source[Assigned]
 
 MAX_RECORDS = 10_000
 """The maximum number of messages that become jobs at once. More would delay heartbeats."""
@@ -40,7 +42,12 @@ class Reader:
     """Reads partitions, and calls `start` with each job that may run."""
 
     def __init__(
-        self, cluster: Cluster, fetcher: Fetcher, start: Callable[[Job], None], in_flight: int, in_flight_bytes: int
+        self,
+        cluster: Cluster,
+        fetcher: fetching.Fetcher[Assigned],
+        start: Callable[[Job], None],
+        in_flight: int,
+        in_flight_bytes: int,
     ) -> None:
         self.sources: dict[TopicPartition, Source] = {}
         self._in_flight = in_flight

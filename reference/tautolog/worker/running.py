@@ -13,7 +13,7 @@ from pathlib import Path
 
 import attrs
 from aiokafka import AIOKafkaProducer
-from aiokafka.errors import InvalidReplicationFactorError, KafkaError
+from aiokafka.errors import KafkaError
 
 from tautolog import values
 from tautolog.core.errors import ErrorCode
@@ -25,12 +25,12 @@ from tautolog.worker.cluster import Cluster
 from tautolog.worker.counters import Counters
 from tautolog.worker.decoding import decoding
 from tautolog.worker.delivering import Sender
-from tautolog.worker.errors import UsageError, WorkerError
+from tautolog.worker.errors import CutOff, UsageError, WorkerError
 from tautolog.worker.lifespan import Stopped
-from tautolog.worker.membership import CutOff, Membership
+from tautolog.worker.membership import Membership
 from tautolog.worker.metrics import serving
 from tautolog.worker.options import Options
-from tautolog.worker.refusals import DENIED, RefusedError, describe, topic_error
+from tautolog.worker.refusals import RefusedError, describe, topic_error
 from tautolog.worker.status import name_of
 from tautolog.worker.store import Store, StoreError, StoreUnavailable, open_store, without_login
 from tautolog.worker.threads import HandlerThreads
@@ -174,25 +174,11 @@ async def prepare_topics(options: Options) -> None:
     if missing := {name: topic for name, topic in letters.items() if name not in cluster.topics}:
         async with admin:
             for name, topic in missing.items():
-                await create(admin, name, len(cluster.topics[topic].leaders) if topic in cluster.topics else 1)
+                partitions = len(cluster.topics[topic].leaders) if topic in cluster.topics else 1
+                await admin.provide("dead-letter topic", name, partitions)
     for name in options.subscriptions:
         if name in cluster.missing:
             log.warning("topic %s does not exist: the worker waits for it", name)
-
-
-async def create(admin: kafka.Admin, name: str, partitions: int) -> None:
-    """Create a dead-letter topic. Raises `KafkaError` if a later attempt may succeed."""
-    try:
-        await admin.create_topic(name, partitions)
-    except DENIED as error:
-        raise UsageError(
-            f"the dead-letter topic {name} cannot be created: permission denied ({error.message}): "
-            "create it, or allow the worker Create on it"
-        ) from error
-    except KafkaError as error:
-        if error.retriable or isinstance(error, InvalidReplicationFactorError):  # a broker may be restarting
-            raise
-        raise UsageError(f"the dead-letter topic {name} cannot be created: {error}") from error
 
 
 async def connect(attempt: Callable[[], Awaitable[None]], failure: str, stopping: asyncio.Event | None = None) -> None:

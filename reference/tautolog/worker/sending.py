@@ -27,10 +27,10 @@ from tautolog.worker.delivering import Sender
 from tautolog.worker.errors import SendError
 from tautolog.worker.kafka import LEAVE_SECONDS
 from tautolog.worker.message import CURRENT_RUN, Message, Record, checked_record
+from tautolog.worker.times import DELIVER_AT
 
 log = logging.getLogger("tautolog.worker")
 
-DELIVER_AT_HEADER = "tautolog.deliver_at"
 LONGEST_DELAY = 1000 * 365 * 86400.0
 OUTLIVED = (
     "the run of the handler that started this task or thread has ended, so its message cannot wait for this record: "
@@ -51,7 +51,7 @@ def record_of(
         if not isinstance(seconds, int | float) or not -math.inf < seconds < LONGEST_DELAY:
             raise ValueError(f"delay={delay!r}: give a number of seconds or a timedelta")
         due_ms = math.ceil((time.time() + max(seconds, 0)) * 1000)
-        pairs = [*(one for one in pairs if one[0] != DELIVER_AT_HEADER), (DELIVER_AT_HEADER, b"%d" % due_ms)]
+        pairs = [*(one for one in pairs if one[0] != DELIVER_AT), (DELIVER_AT, b"%d" % due_ms)]
     return checked_record(topic, value, key, pairs, None)
 
 

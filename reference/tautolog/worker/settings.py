@@ -121,6 +121,12 @@ def _why_unsafe(options: Options, name: str, value: Any) -> str | None:
             f"guarantee={options.guarantee!r} needs read_committed: "
             "a producer that aborts a transaction and repeats it would have two effects"
         )
+    if (
+        name == "isolation_level"
+        and value == "read_uncommitted"
+        and any(one.delayed for one in options.subscriptions.values())
+    ):
+        return "delayed=True needs read_committed, because messages are moved in transactions"
     session_ms = options.kafka.get("session_timeout_ms", DEFAULTS["session_timeout_ms"])
     if name == "heartbeat_interval_ms" and isinstance(session_ms, int | float) and value >= session_ms:
         return (

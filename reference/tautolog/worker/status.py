@@ -33,7 +33,7 @@ class Reporter:
         self._start = asyncio.get_running_loop().time()
         self._last = (self._start, counters.finished, 0.0)
 
-    async def report(self, lag: Mapping[str, int], ends: Mapping[str, int]) -> None:
+    async def report(self, lag: Mapping[str, int], ends: Mapping[str, int], waiting: Mapping[str, int]) -> None:
         """Write one report. If the store does not answer, skip this report."""
         now, finished, busy = asyncio.get_running_loop().time(), self._counters.finished, self._runners.busy_seconds
         seconds = max(now - self._last[0], 1e-9)
@@ -51,6 +51,7 @@ class Reporter:
             dead_letters=self._counters.dead_letters,
             uptime=now - self._start,
             deleted=self._counters.deleted,
+            waiting=dict(waiting),
         )
         self._last = now, finished, busy
         with contextlib.suppress(StoreError, TimeoutError):

@@ -36,6 +36,8 @@ class Subscription:
     decode: Callable[[bytes], object] | SchemaRegistry | None = None
     timeout: float | None = None
     local_types: Mapping[str, Any] = attrs.Factory(dict)
+    delayed: bool = False
+    expires_after: float | None = None
     outer: tuple[Step, ...] = ()
     inner: tuple[Step, ...] = ()
     is_async: bool = attrs.field(init=False)

@@ -88,6 +88,8 @@ class Transactions:
     async def _commit(self, partition: Assigned, offset: int) -> bool:
         producer = self._producers[partition.topic_partition]
         records = partition.take_records(offset)
+        if partition.before_commit:
+            partition.before_commit(records)
         sent: list[asyncio.Future[object]] = []
         try:
             async with asyncio.timeout(TRANSACTION_SECONDS):

@@ -115,6 +115,8 @@ class Worker:
         timeout: float | timedelta | None = None,
         first_delay: float = 1.0,
         longest_delay: float = 60.0,
+        delayed: bool = False,
+        expires_after: float | timedelta | None = None,
     ) -> Callable[[AnyHandler], AnyHandler]:
         """Register the decorated function, async or plain, as the handler of `topic`.
 
@@ -135,6 +137,8 @@ class Worker:
                 `/health` fails if a run lasts 10 seconds longer, or 5 minutes without `timeout`. `math.inf` allows any time.
             first_delay: The delay before the first retry, in seconds.
             longest_delay: The maximum delay before a retry, in seconds.
+            delayed: A message with the header `tautolog.deliver_at` waits until that time, and holds back no other message.
+            expires_after: Seconds or a `timedelta`. An older message becomes a dead letter, and the handler does not get it.
 
         """
         if type(topic) is not str or not topic:
@@ -144,6 +148,11 @@ class Worker:
             raise UsageError(f"topic {topic}: retries is a number from 0, batch one from 1")
         if not (0 <= first_delay < math.inf and longest_delay >= 0):
             raise UsageError(f"topic {topic}: first_delay and longest_delay are seconds from 0")
+        age = expires_after.total_seconds() if isinstance(expires_after, timedelta) else expires_after
+        if age is not None and not (type(age) in {int, float} and 0 < age < math.inf):
+            raise UsageError(f"topic {topic}: expires_after is a number of seconds above 0, or a timedelta")
+        if type(delayed) is not bool:
+            raise UsageError(f"topic {topic}: delayed is True or False; each message has its own time in a header")
 
         def register(handler: AnyHandler) -> AnyHandler:
             self._check_free(topic)
@@ -154,6 +163,8 @@ class Worker:
                 dead_letter=dead_letter or f"{topic}.dead",
                 batch=batch,
                 id=id,
+                delayed=delayed,
+                expires_after=age,
                 decode=decode,
                 timeout=timeout.total_seconds() if isinstance(timeout, timedelta) else timeout,
                 local_types=local_types(sys._getframe(1)),  # noqa: SLF001  # documented, and pydantic does the same

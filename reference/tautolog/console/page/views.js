@@ -167,9 +167,9 @@ function deadLetters(query, { write }) {
 function workers() {
   const columns = [
     text("Worker", "worker"), GROUP, text("Activity", "doing"), amount("Partitions", "partitions"), amount("Busy", "busy", (share) => `${Math.round(100 * share)}%`),
-    amount("Messages/s", "rate"), LAG, amount("Finished", "finished"), amount("Retries", "retries"), amount("Dead letters", "dead_letters"),
+    amount("Messages/s", "rate"), LAG, amount("Waiting", "waiting"), amount("Finished", "finished"), amount("Retries", "retries"), amount("Dead letters", "dead_letters"),
   ];
-  const rowsOf = ({ workers: found }) => found?.map((row) => ({ ...row, partitions: Object.keys(row.lag).length, lag: sum(Object.entries(row.lag), 1) }))
+  const rowsOf = ({ workers: found }) => found?.map((row) => ({ ...row, partitions: Object.keys(row.lag).length, lag: sum(Object.entries(row.lag), 1), waiting: sum(Object.entries(row.waiting), 1) }))
     ?? "Workers report to their store. Name it with “console --store URL” or “serve --console-store URL”.";
   return [h("h1", "Workers"), requested("workers", {}, rowsOf, "Workers", columns, { empty: "No worker sends reports to this store." })];
 }

@@ -9,6 +9,7 @@ crashes between two calls, its unsaved messages are processed again.
 
 from __future__ import annotations
 
+import json
 import re
 from abc import ABC, abstractmethod
 from bisect import bisect_right
@@ -19,12 +20,13 @@ from hashlib import blake2b
 from types import TracebackType
 from typing import Any, NamedTuple, Self
 
-from attrs import Factory, define, frozen
+from attrs import Factory, asdict, define, fields_dict, frozen
 
 from tautolog.worker.errors import Reject
 
 KEEP_IDS_SECONDS = 14 * 86_400
 """The minimum time for which ids are kept. A message or a dead letter should not be sent again later."""
+WAITING = "waiting for "
 REVOKED = "this transaction is revoked: the run of its handler has ended, or the worker has lost the partition"
 
 
@@ -221,6 +223,7 @@ class WorkerStatus:
         finished, retries, dead_letters: totals since it started.
         uptime: seconds since it started.
         deleted: the total of offsets that retention deleted before they were read.
+        waiting: the number of delayed messages by topic. One worker of the group reports each topic.
 
     """
 
@@ -235,6 +238,21 @@ class WorkerStatus:
     dead_letters: int = 0
     uptime: float = 0.0
     deleted: int = 0
+    waiting: dict[str, int] = Factory(dict)
+
+    def stored(self) -> str:
+        """The report as JSON. Workers of an earlier version refuse a field that they do not know, so `ends` carries `waiting`."""
+        fields = asdict(self)
+        fields["ends"] |= {f"{WAITING}{topic}": count for topic, count in fields.pop("waiting").items()}
+        return json.dumps(fields)
+
+    @classmethod
+    def from_stored(cls, text: str | bytes) -> WorkerStatus:
+        """Read the result of `stored`. Fields of a later version are left out."""
+        fields = {name: value for name, value in json.loads(text).items() if name in fields_dict(cls)}
+        ends = fields.get("ends", {})
+        waiting = {name.removeprefix(WAITING): ends.pop(name) for name in list(ends) if name.startswith(WAITING)}
+        return cls(**{"waiting": waiting, **fields})
 
 
 class Store(ABC):

@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
-from attrs import asdict
 from redis import exceptions
 from redis.asyncio import Redis
 from redis.asyncio.client import Pipeline
@@ -203,7 +202,7 @@ class RedisStore(Store):
         """Write the report to a key that expires, and add the worker's name to a set."""
         async with self._server() as client, client.pipeline() as pipe:
             pipe.sadd(self._key("workers"), status.worker)
-            pipe.set(self._key("worker", status.worker), json.dumps(asdict(status)), px=int(seconds * 1000))
+            pipe.set(self._key("worker", status.worker), status.stored(), px=int(seconds * 1000))
             await pipe.execute()
 
     async def workers(self) -> list[WorkerStatus]:
@@ -214,7 +213,7 @@ class RedisStore(Store):
             silent = [name for name, text in zip(names, texts, strict=True) if text is None]
             if silent:
                 await client.srem(self._key("workers"), *silent)
-        return [WorkerStatus(**json.loads(text)) for text in texts if text is not None]
+        return [WorkerStatus.from_stored(text) for text in texts if text is not None]
 
     def _key(self, *parts: object) -> str:
         return self._prefix + ":".join(map(str, parts))

@@ -6,11 +6,8 @@ a handler. A report in the same file would wait behind the handlers, and a busy 
 
 from __future__ import annotations
 
-import json
 import sqlite3
 import threading
-
-from attrs import asdict
 
 from tautolog.worker.store.base import WorkerStatus
 
@@ -41,7 +38,7 @@ class Reports:
 
     def write(self, status: WorkerStatus, now: float, seconds: float) -> None:
         """Replace the row of this worker, and delete the rows that have expired."""
-        row = self._group, status.worker, now + seconds, json.dumps(asdict(status))
+        row = self._group, status.worker, now + seconds, status.stored()
         with self._lock:
             self._connection.execute("DELETE FROM tautolog_workers WHERE grp = ? AND expires <= ?", (self._group, now))
             self._connection.execute("REPLACE INTO tautolog_workers VALUES (?, ?, ?, ?)", row)
@@ -51,7 +48,7 @@ class Reports:
         select = "SELECT status FROM tautolog_workers WHERE grp = ? AND expires > ? ORDER BY worker"
         with self._lock:
             rows = self._connection.execute(select, (self._group, now)).fetchall()
-        return [WorkerStatus(**json.loads(status)) for (status,) in rows]
+        return [WorkerStatus.from_stored(status) for (status,) in rows]
 
     def close(self) -> None:
         """Close the file."""

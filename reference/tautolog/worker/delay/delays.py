@@ -1,0 +1,186 @@
+"""Connects the delayed topics of a worker to its membership in the group."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Collection, Coroutine, Mapping
+from functools import partial
+from typing import Any
+
+from aiokafka import AIOKafkaProducer, TopicPartition
+from aiokafka.errors import KafkaError
+
+from tautolog.history.operations import Operations
+from tautolog.worker import kafka
+from tautolog.worker.assigned import Assigned
+from tautolog.worker.cluster import Cluster
+from tautolog.worker.counters import Counters
+from tautolog.worker.delay import envelope, topics
+from tautolog.worker.delay.intake import Intake
+from tautolog.worker.delay.mover import Mover
+from tautolog.worker.errors import CutOff, WorkerError
+from tautolog.worker.message import Message
+from tautolog.worker.options import Options
+from tautolog.worker.steps import Proceed
+
+OWN_SETTINGS = {"auto_offset_reset": "earliest", "client_rack": None, "fetch_min_bytes": 1}
+BATCH_BYTES = 2**18
+LOOK_SECONDS = 0.2
+"""The least time between two requests for metadata."""
+MISSING_LOOKS = 5
+"""A topic counts as deleted after so many answers without it, because a broker may be behind the others."""
+
+
+class Delays:
+    """The wait topics of one membership. `leave` ends it. A worker without `delayed=True` sends no request for this.
+
+    Attributes:
+        subscriptions: The subscription for each topic that the worker reads, with the due topics.
+
+    """
+
+    def __init__(
+        self,
+        options: Options,
+        settings: Mapping[str, Any],
+        admin: kafka.Admin,
+        counters: Counters,
+        history: Operations | None,
+        leave: Callable[[WorkerError], None],
+    ) -> None:
+        delayed = [topic for topic, subscription in options.subscriptions.items() if subscription.delayed]
+        self._all = [topics.names_of(options.group, topic) for topic in delayed]
+        self.subscriptions = {
+            **options.subscriptions,
+            **{one.due: options.subscriptions[one.source] for one in self._all},
+        }
+        self._options = options
+        self._cluster = Cluster(options.bootstrap, {**settings, **OWN_SETTINGS}, [n for one in self._all for n in one])
+        self._admin = admin
+        self._counters = counters
+        self._history = history
+        self._leave = leave
+        self._batch_bytes = BATCH_BYTES
+        self._ids: dict[str, bytes] = {}
+        self._intakes: dict[str, Intake] = {}
+        self._movers: dict[str, Mover] = {}
+        self._due: dict[TopicPartition, Assigned] = {}
+
+    async def prepare(self) -> bool:
+        """Create and check the topics. Return whether there are any. Raises `UsageError` or `KafkaError`."""
+        new_producer = None if self._options.guarantee == "transactional" else self._new_producer
+        for names in self._all:
+            most_bytes = await topics.prepare(names, self._cluster, self._admin)
+            self._batch_bytes = min(self._batch_bytes, most_bytes // 2)
+            self._ids |= {name: self._cluster.topics[name].uuid for name in (names.wait, names.due)}
+            self._intakes[names.source] = Intake(names, most_bytes, self._cluster, new_producer, self._history)
+        return bool(self._all)
+
+    def close(self) -> None:
+        """Close the connections."""
+        self._cluster.close()
+
+    def attach(self, partition: Assigned) -> None:
+        """Let an opened partition hand over its delayed messages, or unwrap its due ones."""
+        topic = partition.topic_partition.topic
+        if intake := self._intakes.get(topic):
+            partition.sort_out, partition.before_commit = intake.take, intake.address
+        elif topic != partition.subscription.topic:
+            partition.sort_out = _unwrap
+            self._due[partition.topic_partition] = partition
+
+    def waiting(self) -> dict[str, int]:
+        """The number of waiting messages of each topic whose mover is this worker."""
+        return {topic: mover.waiting for topic, mover in self._movers.items() if mover.waiting is not None}
+
+    async def run(self) -> None:
+        """Write delayed messages, and watch the topics, until this is cancelled."""
+        if self._all:
+            await self._run_all([self._watch_topics(), *(intake.run() for intake in self._intakes.values())])
+
+    async def move(self, assigned: Collection[TopicPartition]) -> None:
+        """Do the work that belongs to the assigned partitions of due topics, until this is cancelled."""
+        for names in self._all:
+            if TopicPartition(names.due, 0) in assigned:
+                new_producer = partial(self._new_producer, f"{self._options.group}-{names.wait}-0")
+                self._movers[names.source] = Mover(
+                    names, self._cluster, new_producer, self._counters, self._leave, self._refresh
+                )
+        try:
+            if self._all:
+                await self._run_all([self._trim_due(), *(mover.run() for mover in self._movers.values())])
+        finally:
+            self._movers.clear()
+            self._due.clear()
+
+    async def _run_all(self, routines: list[Coroutine[Any, Any, None]]) -> None:
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                for routine in routines:
+                    tasks.create_task(routine)
+        except* WorkerError as group:
+            error = group.exceptions[0]
+            assert isinstance(error, WorkerError)
+            self._leave(error)
+
+    def _new_producer(self, transactional_id: str | None = None) -> AIOKafkaProducer:
+        settings = {**self._options.kafka, "max_batch_size": self._batch_bytes}
+        return kafka.producer(self._options.bootstrap, settings, transactional_id)
+
+    async def _refresh(self) -> None:
+        await self._cluster.refresh(await self._admin.find_coordinator(self._options.group))
+
+    async def _trim_due(self) -> None:
+        """Delete records one interval after their commit, because a store that loses its last writes needs them again."""
+        done: dict[TopicPartition, int] = {}
+        while True:
+            committed = {name: partition.committed for name, partition in self._due.items()}
+            await asyncio.sleep(topics.TRIM_SECONDS)
+            await topics.trim(
+                self._cluster, {one: at for one, at in committed.items() if not self._due[one].revoked}, done
+            )
+
+    async def _watch_topics(self) -> None:
+        """Keep the metadata current. If a topic was deleted, join the group again, which creates it."""
+        cluster, missing = self._cluster, 0
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(0 if missing else cluster.settings["metadata_max_age_ms"] / 1000):
+                    await cluster.stale.wait()
+            if missing or cluster.stale.is_set():
+                cluster.ask_another_broker_next()
+            cluster.stale.clear()
+            try:
+                await cluster.refresh()
+            except KafkaError as error:
+                cluster.report(error)
+                continue
+            missing = missing + 1 if self._ids.keys() & cluster.missing else 0
+            for name, uuid in self._ids.items():
+                topic = cluster.topics.get(name)
+                if topic.uuid != uuid if topic else missing >= MISSING_LOOKS:
+                    raise CutOff(f"topic {name} was deleted, and the delayed messages in it are lost")
+
+
+async def with_original_offsets(messages: list[Message], proceed: Proceed) -> None:
+    """An inner step: the handler sees the offset in the message's own topic, and the worker that in the due topic."""
+    due = [(message, message.offset) for message in messages if message.origin]
+    for message, _ in due:
+        message.offset = message.original_offset
+    try:
+        await proceed()
+    finally:
+        for message, offset in due:
+            message.offset = offset
+
+
+def _unwrap(partition: Assigned, records: list[Message]) -> list[Message]:
+    messages = []
+    for record in records:
+        message = envelope.unwrap(record, partition.subscription.topic)
+        if message is None and record.offset not in partition.pending:
+            partition.refuse(record, "it is no delayed message: only workers may write to a wait topic or a due topic")
+        messages.append(message or record)
+    return messages

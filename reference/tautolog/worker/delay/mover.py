@@ -1,0 +1,248 @@
+"""Moves the messages of a wait topic to shorter levels and to the due topic. Each transaction has the records and the new positions.
+
+The positions are records in a partition of the wait topic, and no committed offsets. Kafka deletes the offsets of a topic to which a
+group does not subscribe after a week without a commit, and a level may keep its first message for half a year. An operator who
+resets or deletes the group would lose them, too.
+
+A group has one mover for each wait topic: the worker that owns partition 0 of the due topic. Safety does not depend on that. A mover
+first fences all earlier ones with its transactional id, and then reads the positions. After any failure it begins again in this way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from collections.abc import Awaitable, Callable, Mapping
+
+from aiokafka import AIOKafkaProducer, TopicPartition
+from aiokafka.errors import KafkaError
+
+from tautolog.client.protocol import EARLIEST
+from tautolog.worker import kafka, times
+from tautolog.worker.cluster import Cluster, Topic
+from tautolog.worker.counters import Counters
+from tautolog.worker.delay import envelope, topics
+from tautolog.worker.delay.levels import (
+    FETCH_BYTES,
+    LOOK_SECONDS,
+    Level,
+    Place,
+    Position,
+    fetch,
+    follow_tails,
+    source_at,
+)
+from tautolog.worker.delay.schedule import LEVELS, POSITIONS, TICK_MS, is_due, kept_ticks, next_wait
+from tautolog.worker.delay.writing import Records, write
+from tautolog.worker.errors import WorkerError
+from tautolog.worker.fetching import Fetcher, Reactions
+from tautolog.worker.message import Message
+from tautolog.worker.refusals import DENIED, AnswerError, describe
+from tautolog.worker.transactions import FAILED, TRANSACTION_SECONDS
+
+MOST_MESSAGES, MOST_BYTES = 10_000, 8 * 2**20
+"""The size of one transaction."""
+MOST_UNSAVED = 50_000
+"""The positions are saved without a hop when the tails have passed this many offsets, so that the next mover counts few again."""
+RETRY_SECONDS = 0.5
+SAVED, BEGUN = b"positions", b"begin"
+"""The keys of the records in the partition `POSITIONS`."""
+
+
+class Mover:
+    """The mover of one wait topic.
+
+    Args:
+        names: The topics.
+        cluster: Knows them, and reads committed records.
+        new_producer: Returns a producer with the mover's transactional id.
+        counters: Counts records that somebody else has deleted.
+        fail: Ends the worker.
+        refresh: Gets metadata from a broker that is not cut off.
+
+    Attributes:
+        waiting: The number of messages in the wait topic, or None before the positions are read.
+
+    """
+
+    def __init__(
+        self,
+        names: topics.Names,
+        cluster: Cluster,
+        new_producer: Callable[[], AIOKafkaProducer],
+        counters: Counters,
+        fail: Callable[[WorkerError], None],
+        refresh: Callable[[], Awaitable[None]],
+    ) -> None:
+        self.waiting: int | None = None
+        self._names = names
+        self._cluster = cluster
+        self._new_producer = new_producer
+        reactions = Reactions(fail, self._truncated, refresh)
+        self._heads: Fetcher[Place] = Fetcher(cluster, counters, reactions)
+        self._tails: Fetcher[Place] = Fetcher(cluster, Counters(), reactions)
+        self._positions = TopicPartition(names.wait, POSITIONS)
+        self._changed = asyncio.Event()
+        self._ends: dict[int, int] = {}  # for levels that have lost their end: where other messages begin
+        self._outdated = False
+        self._finished: dict[TopicPartition, int] = {}  # the offsets below which no mover reads again
+        self._saved_tails = 0
+
+    async def run(self) -> None:
+        """Move messages until this is cancelled. Raises `WorkerError` if a permission is missing."""
+        failures = 0
+        while True:
+            producer = self._new_producer()
+            finished = self._finished
+            try:
+                await self._move_with(producer)
+            except* DENIED as group:
+                why = describe(group.exceptions[0])
+                raise WorkerError(f"the messages in {self._names.wait} cannot be moved: {why}") from None
+            except* FAILED as group:
+                failures = failures + 1 if finished is self._finished else 1
+                if failures > 1:  # one failure is usual: an election, or a transactional id that has expired
+                    self._cluster.warn(
+                        f"the messages in {self._names.wait} cannot be moved yet: {describe(group.exceptions[0])}"
+                    )
+            finally:
+                await kafka.close(producer.stop)
+            await asyncio.sleep(RETRY_SECONDS)
+
+    async def _move_with(self, producer: AIOKafkaProducer) -> None:
+        self._outdated = False
+        async with asyncio.timeout(TRANSACTION_SECONDS):
+            await producer.start()
+            topic = self._topic(self._names.wait)
+            positions = await self._load(producer, topic)
+        for number, end in self._ends.items():
+            head = min(positions.get(number, Position()).head, end)
+            positions[number] = Position(head, head)
+        levels = [Level(TopicPartition(self._names.wait, n), topic, positions.get(n, Position())) for n in LEVELS]
+        self._saved_tails = sum(position.tail for position in positions.values())
+        async with asyncio.TaskGroup() as tasks:
+            routines = (follow_tails(self._cluster, self._tails, levels, self._changed.set), self._trim())
+            started = [tasks.create_task(routine) for routine in routines]
+            while not self._outdated:
+                self._changed.clear()
+                self.waiting = sum(level.waiting for level in levels)
+                taken = await self._take(levels)
+                unsaved = sum(level.position.tail for level in levels) - self._saved_tails
+                if taken or self._ends or unsaved >= MOST_UNSAVED:
+                    await self._move(producer, topic, levels, taken)
+                else:
+                    await self._wait(levels)
+            for task in started:
+                task.cancel()
+
+    async def _load(self, producer: AIOKafkaProducer, topic: Topic) -> dict[int, Position]:
+        """Read the last positions. A record of its own tells the mover where they end: a deposed leader would name an old end."""
+        end = (await _commit(producer, {self._positions: [(BEGUN, None)]}))[self._positions][0].stop
+        if not (start := await self._cluster.offsets([self._positions], EARLIEST)):
+            raise AnswerError(f"the leader of {self._names.wait}-{POSITIONS} does not answer")
+        source = source_at(self._positions, topic, start[self._positions])
+        positions: dict[int, Position] = {}
+        while source.backlog.taken < end:
+            if not source.backlog and not await fetch(self._cluster, self._tails, source):
+                await asyncio.sleep(LOOK_SECONDS / 4)
+            for record in source.backlog.take(MOST_MESSAGES, FETCH_BYTES, FETCH_BYTES).messages:
+                if record.key == SAVED:
+                    positions = _parsed(record.value, topic.id) or positions
+        return positions
+
+    async def _take(self, levels: list[Level]) -> list[Message]:
+        """Take the messages whose tick has come, first from the level that is most behind."""
+        for level in levels:
+            await level.read(self._cluster, self._heads)
+        taken: list[Message] = []
+        now, size = times.now_ms(), 0
+        for level in sorted(levels, key=lambda level: level.leaves_at or 0):
+            kept = kept_ticks(level.number, now)
+            while len(taken) < MOST_MESSAGES and size < MOST_BYTES and (more := level.take(kept)):
+                taken += more
+                size += sum(len(one.key or b"") + len(one.value or b"") for one in more)
+                await level.read(self._cluster, self._heads)
+        return taken
+
+    async def _move(self, producer: AIOKafkaProducer, topic: Topic, levels: list[Level], taken: list[Message]) -> None:
+        if self._outdated:
+            return
+        positions = {level.number: level.position for level in levels}
+        stored = json.dumps({"topic": topic.id, "levels": positions}, separators=(",", ":")).encode()
+        written = await _commit(producer, {**self._addressed(taken), self._positions: [(SAVED, stored)]})
+        if not self._outdated:
+            self._ends.clear()
+        for level in levels:
+            level.written += written.get(level.partition, ())
+        self._saved_tails = sum(position.tail for position in positions.values())
+        self._finished = {level.partition: positions[level.number].head for level in levels}
+        self._finished[self._positions] = written[self._positions][0].start
+
+    def _addressed(self, taken: list[Message]) -> dict[TopicPartition, Records]:
+        """Decide where each message goes. Those with the same time are in the order of their offsets."""
+        taken.sort(key=lambda message: (message.key or b"")[envelope.ORDER])
+        now, partitions = times.now_ms(), len(self._topic(self._names.due).leaders)
+        waiting: dict[int, list[tuple[bytes | None, bytes | None]]] = {}
+        due: dict[int, list[tuple[bytes | None, bytes | None]]] = {}
+        for message in taken:
+            key = message.key
+            _, due_ms, partition = envelope.times(key)
+            if key is None or is_due(due_ms, now):
+                due.setdefault(partition % partitions, []).append((key, message.value))
+            else:
+                level, tick = next_wait(due_ms, now)
+                waiting.setdefault(level, []).append((envelope.leaving(key, tick), message.value))
+        targets = ((self._names.due, due), (self._names.wait, waiting))
+        return {TopicPartition(name, number): its for name, records in targets for number, its in records.items()}
+
+    async def _wait(self, levels: list[Level]) -> None:
+        """Wait for the next tick of a first message, or for new records."""
+        now = times.now_ms()
+        waits = [(tick * TICK_MS - now) / 1000 for level in levels if (tick := level.leaves_at) is not None]
+        waits += [LOOK_SECONDS for level in levels if level.unread]
+        self.waiting = sum(level.waiting for level in levels)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(max(0.001, min(times.LOOK_SECONDS, *waits)) if waits else None):
+                await self._changed.wait()
+
+    async def _trim(self) -> None:
+        done: dict[TopicPartition, int] = {}
+        while True:
+            await asyncio.sleep(topics.TRIM_SECONDS)
+            if not self._ends:
+                await topics.trim(self._cluster, self._finished, done)
+
+    def _truncated(self, place: Place, offset: int) -> None:
+        number = place.topic_partition.partition
+        if number == POSITIONS:
+            raise AnswerError(f"{place} has lost its end")
+        self._ends[number] = min(offset, self._ends.get(number, offset))
+        self._finished, self._outdated, place.revoked = {}, True, True
+        self._changed.set()
+
+    def _topic(self, name: str) -> Topic:
+        if name not in self._cluster.topics:
+            raise KafkaError(f"topic {name} was not found")
+        return self._cluster.topics[name]
+
+
+async def _commit(
+    producer: AIOKafkaProducer, records: Mapping[TopicPartition, Records]
+) -> dict[TopicPartition, list[range]]:
+    async with asyncio.timeout(TRANSACTION_SECONDS):
+        await producer.begin_transaction()
+        written = await write(producer, records, times.now_ms())
+        await producer.commit_transaction()
+    return written
+
+
+def _parsed(value: bytes | None, topic_id: str) -> dict[int, Position] | None:
+    """Read stored positions. Those of another topic, from a mirror or a backup, have no meaning here."""
+    try:
+        stored = json.loads(value or b"")
+        if stored["topic"] == topic_id:
+            return {int(number): Position(*map(int, its)) for number, its in stored["levels"].items()}
+    except (ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError):
+        pass  # no mover has written it
+    return None

@@ -1,0 +1,156 @@
+"""Names, creates and checks the wait topic and the due topic of a subscription, and deletes their finished records.
+
+They have no retention, because a message may wait for years and the workers may be stopped for weeks. The workers delete the records.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import re
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from aiokafka import TopicPartition
+from aiokafka.errors import KafkaError
+
+from tautolog.client.protocol import Api
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages import api_keys
+from tautolog.core.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.worker import kafka
+from tautolog.worker.cluster import ASK_SECONDS, Cluster
+from tautolog.worker.delay.schedule import LEVELS
+from tautolog.worker.errors import UsageError
+from tautolog.worker.refusals import AnswerError, topic_error
+
+DESCRIBE_CONFIGS = Api(api_keys.DESCRIBE_CONFIGS, 1, 4)
+DELETE_RECORDS = Api(api_keys.DELETE_RECORDS, 0, 2)
+TOPIC = 2
+"""The resource type of the configs of a topic."""
+NEEDED = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
+SIZE = "max.message.bytes"
+DEFAULT_BYTES = 1_048_588
+"""Kafka's default for `SIZE`."""
+ENVELOPE_BYTES = 8192
+"""The two topics accept records that are this much larger than those of their source."""
+SEGMENT_BYTES = 16 * 2**20
+"""A broker frees only whole segments, and Kafka's default is a gigabyte."""
+TRIM_SECONDS = 30.0
+"""The time between two deletions of finished records."""
+LONGEST_NAME = 249
+LOOKS, LOOK_SECONDS = 100, 0.1
+
+
+class Names(NamedTuple):
+    """A topic with `delayed=True`, and the two topics that one group has for it."""
+
+    source: str
+    wait: str
+    due: str
+
+
+def names_of(group: str, topic: str) -> Names:
+    """Each group has its own topics. A hash keeps the names apart if the group cannot be a part of them as it is.
+
+    >>> names_of("shop", "orders").wait, names_of("my shop", "orders").due
+    ('orders.wait.shop', 'orders.due.my-shop-9a7d6cf6')
+    """
+    plain = re.sub(r"[^a-zA-Z0-9._-]", "-", group)
+    if plain == group and not {"wait", "due"} & {*group.split(".")} and len(f"{topic}.wait.{group}") <= LONGEST_NAME:
+        return Names(topic, f"{topic}.wait.{group}", f"{topic}.due.{group}")
+    digest = hashlib.sha256(f"{topic} {group}".encode(errors="surrogatepass")).hexdigest()[:8]
+    return Names(topic, *(f"{topic[:180]}.{kind}.{plain[:50]}-{digest}" for kind in ("wait", "due")))
+
+
+async def prepare(names: Names, cluster: Cluster, admin: kafka.Admin) -> int:
+    """Create the missing topics, and check both. Return the size of the largest batch that both accept."""
+    await cluster.refresh()
+    _check_permissions(names, cluster)
+    if names.wait not in cluster.topics or names.due not in cluster.topics:
+        await _create(names, cluster, admin)
+    for _ in range(LOOKS):
+        found = {name: await _configs(cluster, name) for name in (names.wait, names.due) if name in cluster.topics}
+        if names.wait in found and names.due in found and None not in found.values():
+            break
+        await asyncio.sleep(LOOK_SECONDS)
+        cluster.ask_another_broker_next()
+        await cluster.refresh()
+    else:
+        raise AnswerError(f"the brokers do not know the topics {names.wait} and {names.due} yet")
+    if (count := len(cluster.topics[names.wait].leaders)) < LEVELS.stop:
+        raise UsageError(
+            f"the wait topic {names.wait} needs {LEVELS.stop} partitions, and has {count}: "
+            "delete it if it is empty, and the worker creates it"
+        )
+    return min(_check_configs(cluster, name, configs or {}) for name, configs in found.items())
+
+
+def _check_permissions(names: Names, cluster: Cluster) -> None:
+    for name in (names.wait, names.due):
+        if cluster.errors.get(name) == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise UsageError(
+                f"permission denied for the topic {name}: delayed=True needs Read, Write, Delete and DescribeConfigs "
+                f"on {names.wait} and {names.due}, and Create unless they exist"
+            )
+
+
+async def _create(names: Names, cluster: Cluster, admin: kafka.Admin) -> None:
+    source = cluster.topics.get(names.source)
+    size = int((await _configs(cluster, names.source) or {}).get(SIZE, DEFAULT_BYTES)) if source else DEFAULT_BYTES
+    size = min(size + ENVELOPE_BYTES, kafka.MAX_REQUEST_BYTES)
+    configs = {**NEEDED, SIZE: str(size), "segment.bytes": str(max(SEGMENT_BYTES, size))}
+    for kind, name, count in (
+        ("wait", names.wait, LEVELS.stop),
+        ("due", names.due, len(source.leaders) if source else 1),
+    ):
+        if name not in cluster.topics:
+            await admin.provide(f"{kind} topic", name, count, configs)
+
+
+async def _configs(cluster: Cluster, name: str) -> dict[str, str] | None:
+    """The configs of a topic. They are empty if this worker may not read them, and None if the broker does not know it yet."""
+    request = DescribeConfigsRequest([DescribeConfigsResource(TOPIC, name, [*NEEDED, SIZE])])
+    node = cluster.leader(TopicPartition(name, 0)).node
+    _, answer = await cluster.ask(node if node in cluster.brokers else min(cluster.brokers), DESCRIBE_CONFIGS, request)
+    for result in answer.results:
+        if result.error_code in {ErrorCode.NONE, ErrorCode.TOPIC_AUTHORIZATION_FAILED}:
+            return {config.name: config.value for config in result.configs if config.value is not None}
+        if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            raise topic_error(result.error_code, name)
+    return None
+
+
+def _check_configs(cluster: Cluster, name: str, configs: Mapping[str, str]) -> int:
+    needed = ", ".join(f"{config}={value}" for config, value in NEEDED.items())
+    if not configs:
+        cluster.warn(f"the configs of topic {name} cannot be checked without DescribeConfigs: it needs {needed}")
+    for config, value in NEEDED.items():
+        if configs.get(config, value) != value:
+            raise UsageError(
+                f"topic {name} has {config}={configs[config]}, so Kafka may delete delayed messages: set {needed}"
+            )
+    return int(configs.get(SIZE, DEFAULT_BYTES))
+
+
+async def trim(cluster: Cluster, offsets: Mapping[TopicPartition, int], done: dict[TopicPartition, int]) -> None:
+    """Delete the records below these offsets. `done` has those of earlier calls. A later call repeats what fails."""
+    for partition, offset in offsets.items():
+        if offset <= done.get(partition, 0):
+            continue
+        topic = DeleteRecordsTopic(partition.topic, [DeleteRecordsPartition(partition.partition, offset)])
+        request = DeleteRecordsRequest([topic], int(ASK_SECONDS * 500))
+        try:
+            _, answer = await cluster.ask(cluster.leader(partition).node, DELETE_RECORDS, request)
+        except KafkaError as error:
+            cluster.report(error)
+            continue
+        for code in (one.error_code for result in answer.topics for one in result.partitions):
+            if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                cluster.warn(f"topic {partition.topic} grows without a limit: allow the worker Delete on it")
+            elif code:
+                cluster.report(topic_error(code, partition.topic))
+                cluster.stale.set()
+            else:
+                done[partition] = offset
