@@ -22,6 +22,7 @@ SEVERITIES: Final = {
     "disk-failing": "error",
     "damaged-segment": "error",
     "remote-storage-down": "error",
+    "remote-data-missing": "error",
 }
 """Each kind is an "error" or a "warning". `docs/reference/cluster-operations.md` lists them."""
 MOST_CHARACTERS: Final = 2**15 - 1

@@ -53,6 +53,7 @@ from tautolog.core.quorum.voters import Voters
 from tautolog.core.quotas import Quotas
 from tautolog.core.reloading import reloads
 from tautolog.core.remote.port import ObjectStore
+from tautolog.core.remote.tiering import Tiering
 from tautolog.core.repair.repairs import Repairs
 from tautolog.core.repair.scrubber import Scrubber
 from tautolog.core.runtime import LocalToken, Runtime
@@ -143,6 +144,16 @@ class Services(Runtime):
             opening=lambda: self.replicas.opening,
         )
         self.replicas = Replicas(self, self.metadata, config, self.channel, node_id=node_id)
+        self.tiering = Tiering(
+            self,
+            self.metadata,
+            config,
+            self.replicas,
+            self.object_store,
+            self.channel,
+            node_id=node_id,
+            cluster_id=cluster_id,
+        )
         self.repairs = Repairs(self, self.metadata, config, self.replicas.partitions, self.replicas.watch)
         self.scrubber = Scrubber(self, self.metadata, config, self.replicas, self.quorum)
         self.disk = DiskState(self, self.quorum, self.lifecycle, self.replicas)
@@ -172,6 +183,7 @@ class Services(Runtime):
             self._configure,
             self.listed.changed,
             self.replicas.changed,
+            self.tiering.changed,
             self.groups.changed,
             self.transactions.changed,
             self.share_coordinator.changed,

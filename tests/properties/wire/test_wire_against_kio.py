@@ -100,7 +100,9 @@ def assert_same(mine: Message, theirs, field_list):
             assert ours == plain(found, other), field.name
 
 
-@pytest.mark.parametrize("name", [name for key, name in api_keys.NAMES.items() if NEWER.get(key) != 0])
+@pytest.mark.parametrize(
+    "name", [name for key, name in api_keys.NAMES.items() if NEWER.get(key) != 0 and key != api_keys.ALTER_REMOTE_LOG]
+)
 def test_bytes_and_values_equal_those_of_kio(name):
     random = Random(name)
     key = schema.load(name).key

@@ -116,6 +116,7 @@ OF_CONTROLLER = (
     "broker_heartbeat",
     "alter_partition",
     "allocate_producer_ids",
+    "alter_remote_log",
 )
 """Requests of other nodes that only the active controller answers, in addition to `CONTROLLER`."""
 

@@ -1,7 +1,7 @@
 """DeleteRecords, versions 0-2: delete the records before an offset.
 
 The offset -1 stands for the high watermark. The request is refused for internal topics and for topics that are only compacted. If it
-names a partition twice, the last offset counts.
+names a partition twice, the last offset counts. The start of a tiered partition is in the metadata, so this needs the active controller.
 """
 
 from __future__ import annotations
@@ -64,8 +64,14 @@ def _deleting(broker: Services, body: DeleteRecordsRequest, response: DeleteReco
             else:
                 result.error_code = partition.delete_records(offset)
                 if not result.error_code:
-                    deleted.append((partition, partition.log_start_offset, result))
+                    deleted.append((partition, _start_to_come(partition), result))
+                    if partition.wanted_start > partition.log_start_offset:
+                        broker.tiering.look((name, index))
             yield ENTRY if result.error_code else 2 * FILE
+
+
+def _start_to_come(partition: Partition) -> int:
+    return max(partition.log_start_offset, partition.wanted_start)
 
 
 def _answer(
@@ -93,7 +99,7 @@ def _answer(
 def _deleted(partition: Partition, offset: int, result: DeleteRecordsPartitionResult) -> bool:
     """Whether the in-sync replicas have deleted all records before `offset`, or this broker is not the leader any more."""
     result.low_watermark = partition.low_watermark
-    if not partition.leads:
+    if not partition.leads or offset > _start_to_come(partition):  # a new leader epoch forgets `wanted_start`
         result.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
         return True
     return result.low_watermark >= offset

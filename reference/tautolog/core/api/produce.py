@@ -181,10 +181,10 @@ class _Produce:
                 appended = not_in_transaction(outside[name, index])
             elif acks == ALL and not partition.has_quorum():
                 # The batch could not be committed now. It is refused before the append, so a retry makes no duplicate.
-                appended = Appended(ErrorCode.NOT_ENOUGH_REPLICAS, log_start_offset=partition.log.start_offset)
+                appended = Appended(ErrorCode.NOT_ENOUGH_REPLICAS, log_start_offset=partition.log_start_offset)
             elif earlier.first and not earlier.admit(topic, data, partition, now.monotonic_ms):
                 # An earlier batch of this producer was refused, and must come again first.
-                appended = Appended(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, log_start_offset=partition.log.start_offset)
+                appended = Appended(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, log_start_offset=partition.log_start_offset)
             else:
                 following: Following = ()
                 if checks and at < count and batches[at].index == index:

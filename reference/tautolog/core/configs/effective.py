@@ -17,6 +17,7 @@ from tautolog.core.log.config import LogConfig
 
 _UNIT_MS = {"minutes": 60_000, "hours": 3_600_000}
 INTERNAL_SEGMENT_BYTES = "internal.segment.bytes"
+TIERED_SEGMENT_BYTES = 16 << 20, 128 << 20
 
 
 class Synonym(NamedTuple):
@@ -100,6 +101,22 @@ def log_config(config: BrokerConfig, overrides: Mapping[str, str]) -> LogConfig:
     if INTERNAL_SEGMENT_BYTES in values:
         fields["segment_bytes"] = known[INTERNAL_SEGMENT_BYTES].read(values[INTERNAL_SEGMENT_BYTES])
     return LogConfig(**fields, producer_id_expiration_ms=config.get_int("producer.id.expiration.ms"))
+
+
+def tiered_log_config(config: BrokerConfig, overrides: Mapping[str, str]) -> LogConfig:
+    """`log_config` for a topic with tiered storage.
+
+    Only a complete segment can leave the disk. So unless somebody has chosen their size, segments are smaller than Kafka's 1 GiB.
+    """
+    found = log_config(config, overrides)
+    # A default of the brokers may have changed since the topic was checked.
+    found = found._replace(cleanup_policy=tuple(policy for policy in found.cleanup_policy if policy != "compact"))
+    source = inherited(config, definitions.topic()["segment.bytes"])[1]
+    if source is not Source.DEFAULT or "segment.bytes" in overrides or INTERNAL_SEGMENT_BYTES in overrides:
+        return found
+    least, most = TIERED_SEGMENT_BYTES
+    local_bytes = found.local.retention_bytes
+    return found._replace(segment_bytes=most if local_bytes < 0 else min(max(local_bytes // 4, least), most))
 
 
 def group_value(config: BrokerConfig, overrides: Mapping[str, str], name: str) -> definitions.Value | None:

@@ -230,7 +230,7 @@ def _broker_problem(image: Image, node_id: int, resource: str) -> Refusal | None
 
 
 def _check_topic(wish: _Wish) -> Refusal | None:
-    return check_topic_configs(wish.config, wish.then)
+    return check_topic_configs(wish.image, wish.config, wish.resource, wish.then)
 
 
 def _check_broker(wish: _Wish) -> Refusal | None:

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from tautolog.core.configs import definitions
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.controller import config_changes, creation, user_changes
+from tautolog.core.controller import config_changes, creation, remote_logs, user_changes
 from tautolog.core.controller.creation import Refusal
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages._base import Message
@@ -248,7 +248,8 @@ class Controller:
 
     def delete_topics(self, topics: Sequence[Topic]) -> Refusal | None:
         """Delete all these topics or none."""
-        return self.write([RemoveTopicRecord(topic.topic_id) for topic in topics])
+        removals = remote_logs.deleted(self.image, topics, self.next_offset)
+        return self.write([*(RemoveTopicRecord(topic.topic_id) for topic in topics), *removals])
 
     def create_partitions(
         self, wishes: Sequence[CreatePartitionsTopic], *, validate_only: bool = False
@@ -298,6 +299,8 @@ class Controller:
         if isinstance(records, Refusal):
             return records
         records = [*config_changes.no_longer_eligible(self.image, kind, resource, records), *records]
+        if kind == Resource.TOPIC:
+            records += remote_logs.switched_off(self.image.topics[resource], records, self.next_offset)
         return self._check_count(records) if validate_only else self.write(records)
 
     def topic_setting(self, topic: Topic, name: str) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, Self
 
-from tautolog.core.configs import definitions
+from tautolog.core.configs import definitions, effective, tiering
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import BadValue, Resource
 from tautolog.core.controller.placement import Candidate, place
@@ -18,9 +18,11 @@ from tautolog.core.messages.create_partitions import CreatePartitionsTopic
 from tautolog.core.messages.create_topics import CreatableReplicaAssignment, CreatableTopic
 from tautolog.core.metadata import disks, names
 from tautolog.core.metadata.cordons import is_cordoned
+from tautolog.core.metadata.data_version import too_old
 from tautolog.core.metadata.image import Image, Partition, partition_record
-from tautolog.core.metadata.records import ConfigRecord, MetadataRecord, TopicRecord
+from tautolog.core.metadata.records import ConfigRecord, MetadataRecord, RemoteLogRecord, TopicRecord, encode
 from tautolog.core.ports import Chance
+from tautolog.core.remote.port import URL
 
 MAX_PARTITIONS: Final = 10_000
 """The maximum number of new partitions in one request."""
@@ -84,7 +86,7 @@ def topic_records(
         if value is None:
             return Refusal(ErrorCode.INVALID_CONFIG, f"Null value not supported for topic configs: {name}")
     overrides = {name: value for name, value in configs.items() if value is not None}
-    refusal = check_topic_configs(config, overrides)
+    refusal = check_topic_configs(image, config, topic.name, overrides)
     if refusal is not None:
         return refusal
     placed = _placement(image, config, topic, chance)
@@ -114,7 +116,7 @@ def _candidates(image: Image) -> list[Candidate]:
     ]
 
 
-def check_topic_configs(config: BrokerConfig, overrides: Mapping[str, str]) -> Refusal | None:
+def check_topic_configs(image: Image, config: BrokerConfig, topic: str, overrides: Mapping[str, str]) -> Refusal | None:
     """Return a refusal if the configs of a topic are invalid, or None."""
     known = definitions.topic()
     for name in overrides:
@@ -131,12 +133,23 @@ def check_topic_configs(config: BrokerConfig, overrides: Mapping[str, str]) -> R
     if isinstance(least, int) and isinstance(most, int) and least > most:
         text = f"conflict topic config setting min.compaction.lag.ms ({least}) > max.compaction.lag.ms ({most})"
         return Refusal(ErrorCode.INVALID_CONFIG, text)
-    if values.get("remote.storage.enable") is True:
-        text = (
-            "Tiered Storage functionality is disabled in the broker. "
-            "Topic cannot be configured with remote log storage."
-        )
-        return Refusal(ErrorCode.INVALID_CONFIG, text)
+    if values.get(tiering.ENABLE) is True:
+        return _check_tiered(image, config, topic, overrides)
+    before = image.topics[topic].configs if topic in image.topics else {}
+    problem = tiering.problem_of_change(before, overrides)
+    return None if problem is None else Refusal(ErrorCode.INVALID_CONFIG, problem)
+
+
+def _check_tiered(image: Image, config: BrokerConfig, topic: str, overrides: Mapping[str, str]) -> Refusal | None:
+    if topic in names.INTERNAL:
+        return Refusal(ErrorCode.INVALID_CONFIG, f"The internal topic {topic} cannot have remote log storage.")
+    problem = tiering.problem_of_tiered(effective.log_config(config, overrides), has_store=bool(config.get_str(URL)))
+    if problem is not None:
+        return Refusal(ErrorCode.INVALID_CONFIG, problem)
+    # Such a broker could read the config. But it would upload nothing, and stop at the first remote segment in the metadata.
+    for node_id in too_old(image, [encode(RemoteLogRecord(bytes(16), 0, 0, []))]):
+        text = f"Tiered storage needs a newer Tautolog on broker {node_id}: upgrade or unregister it."
+        return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
     return None
 
 

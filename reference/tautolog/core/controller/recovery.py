@@ -7,6 +7,7 @@ the old state or the new one. In this snapshot:
 * The lost disks are given up (`quorum/given_up.py`).
 * Only replicas that remain can lead. Otherwise the controller would wait for the lost leader of a partition, elect it when it returns with an
   empty disk, and the remaining replica would delete its records.
+* No upload of a tiered partition counts as garbage, because the lost changes may have published it.
 * Offsets, epochs and producer ids jump ahead, because the lost changes may have used the next ones. Brokers and clients may still know those.
 """
 
@@ -126,6 +127,9 @@ class Recovery:
             image.apply(BrokerRegistrationChangeRecord(broker.node_id, broker.epoch, fenced=1))
         for _, partition in self._partitions():
             self._without_leader(partition)
+        for topic in image.topics.values():
+            for partition in topic.partitions if topic.tiered else ():
+                partition.remote.unknown_below_epoch = partition.leader_epoch
         image.next_producer_id += SKIPPED_PRODUCER_IDS
         snapshot = SnapshotId(self.position[1] + SKIPPED_OFFSETS, self._epoch + SKIPPED_EPOCHS)
         wall_ms = self._runtime.now.wall_ms

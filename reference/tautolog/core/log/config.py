@@ -7,6 +7,8 @@ from typing import NamedTuple
 from tautolog.core.records.codecs import Codec
 
 _DAY_MS = 24 * 60 * 60 * 1000
+AS_RETENTION = -2
+"""The default of `local.retention.*`. It means the value of `retention.*`."""
 ANY_RECORD_BYTES = 2147483639
 """The default of `max.decompressed.message.bytes`. It means that there is no limit."""
 
@@ -42,8 +44,8 @@ class LogConfig(NamedTuple):
     flush_messages: int = 2**63 - 1
     flush_ms: int = 2**63 - 1
     remote_storage_enable: bool = False
-    local_retention_ms: int = -2
-    local_retention_bytes: int = -2
+    local_retention_ms: int = AS_RETENTION
+    local_retention_bytes: int = AS_RETENTION
     remote_log_copy_disable: bool = False
     remote_copy_lag_ms: int = 0
     remote_copy_lag_bytes: int = -1
@@ -72,6 +74,17 @@ class LogConfig(NamedTuple):
     def compacts(self) -> bool:
         """Whether only the last record of each key is kept: `cleanup.policy` contains `compact`."""
         return "compact" in self.cleanup_policy
+
+    @property
+    def local(self) -> LogConfig:
+        """For a tiered topic: the configs whose retention is that of the local copies of remote records."""
+        limits = (self.retention_ms, self.retention_bytes) if self.deletes else (-1, -1)
+        own = (self.local_retention_ms, self.local_retention_bytes)
+        ms, size = (
+            total if local == AS_RETENTION or self.remote_log_copy_disable else local
+            for total, local in zip(limits, own, strict=True)
+        )
+        return self._replace(cleanup_policy=("delete",), retention_ms=ms, retention_bytes=size)
 
     @property
     def roll_ms(self) -> int:

@@ -72,15 +72,17 @@ class DamagedData(StorageError):  # noqa: N818  # it is a state of the disk
 
 
 class Watch:
-    """What the logs of a node share with the part that repairs them."""
+    """What the logs of a node share with the parts that repair and upload them."""
 
-    __slots__ = ("period", "suspected")
+    __slots__ = ("period", "rolled", "suspected")
 
     def __init__(self) -> None:
         self.period = 0
         """Grows with the time. Data is recent in the period of its append and in the next one."""
         self.suspected: Callable[[str], None] = lambda _folder: None
         """Called in the middle of a read, when the log in this folder has a new suspicion."""
+        self.rolled: Callable[[str], None] = lambda _folder: None
+        """Called in the middle of an append, when the log in this folder has begun a new segment."""
 
 
 class Checked(Protocol):

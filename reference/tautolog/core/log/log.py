@@ -396,6 +396,7 @@ class Log:
         self._segments.append(segment)
         self._bases.append(segment.base_offset)
         self._active = segment
+        self._watch.rolled(self.folder)
 
     # reading
 
@@ -684,22 +685,33 @@ class Log:
         """Delete the segments that retention by time or size does not keep, and return their number.
 
         Records at or above the high watermark are never deleted. This method also removes idle producers, and frees the
-        memory of unused indexes.
+        memory of unused indexes. A tiered log deletes nothing here, because it does not know which records are in the store.
         """
         yield from self.producers.expiring(now.wall_ms, self.config.producer_id_expiration_ms)
         self._unload_indexes()
+        return (yield from self.deleting_expired(now, lambda: -1))
+
+    def deleting_expired(self, now: Instant, remote_end: Callable[[], int]) -> Steps[int]:
+        """The deletions of `retaining`. A tiered log applies its local retention, and only to the segments below `remote_end()`."""
         yield len(self._segments) * slices.ENTRY
 
+        def limits() -> LogConfig:
+            return self.config.local if self.config.remote_storage_enable else self.config
+
         def expired(config: LogConfig) -> int:
-            offsets = self.start_offset, self.end_offset, self.high_watermark
-            return count_expired(self._segments, config, now.wall_ms, *offsets)
+            below = min(self.high_watermark, remote_end()) if config.remote_storage_enable else self.high_watermark
+            count = count_expired(self._segments, config, now.wall_ms, self.start_offset, self.end_offset, below)
+            if config.remote_storage_enable and self._active is not None and count == len(self._segments) - 1:
+                # The start can be at the end of the active segment, which would otherwise stay until the next append.
+                count += self._active.size > 0 and self.start_offset == self.end_offset <= below
+            return count
 
         def loading() -> Work:
-            first = expired(self.config._replace(retention_ms=-1))  # these go whatever their age
-            return loading_candidates(self._segments, self.config, now.wall_ms, first)
+            first = expired(limits()._replace(retention_ms=-1))  # these go whatever their age
+            return loading_candidates(self._segments, limits(), now.wall_ms, first)
 
         yield from restarting(loading, self._version)
-        count = expired(self.config)
+        count = expired(limits())
         if count == 0:
             return 0
         if count == len(self._segments):

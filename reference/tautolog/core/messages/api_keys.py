@@ -84,6 +84,7 @@ ALTER_SHARE_GROUP_OFFSETS: Final = 91
 DELETE_SHARE_GROUP_OFFSETS: Final = 92
 STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE: Final = 93
 UNREGISTER_CONTROLLER: Final = 94
+ALTER_REMOTE_LOG: Final = 10000
 
 NAMES: Final[dict[int, str]] = {
     PRODUCE: "produce",
@@ -168,6 +169,7 @@ NAMES: Final[dict[int, str]] = {
     DELETE_SHARE_GROUP_OFFSETS: "delete_share_group_offsets",
     STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE: "streams_group_topology_description_update",
     UNREGISTER_CONTROLLER: "unregister_controller",
+    ALTER_REMOTE_LOG: "alter_remote_log",
 }
 """By key: the name of the schema file, of the module with the messages, and of the module with the handler."""
 
@@ -254,5 +256,6 @@ VERSIONS: Final[dict[int, tuple[int, int]]] = {
     DELETE_SHARE_GROUP_OFFSETS: (0, 0),
     STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE: (0, 0),
     UNREGISTER_CONTROLLER: (0, 0),
+    ALTER_REMOTE_LOG: (0, 0),
 }
 """By key: the lowest and the highest version that the codec can read and write."""

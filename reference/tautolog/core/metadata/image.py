@@ -14,6 +14,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from tautolog.core.configs.definitions import Resource
+from tautolog.core.configs.tiering import ENABLE, is_true
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.metadata.acls import Acl, Acls
 from tautolog.core.metadata.names import INTERNAL, collision_key
@@ -123,6 +124,11 @@ class Topic:
     configs: dict[str, str]
     internal: bool
 
+    @property
+    def tiered(self) -> bool:
+        """Whether the topic has tiered storage."""
+        return ENABLE in self.configs and is_true(self.configs[ENABLE])
+
 
 Entity: TypeAlias = tuple[QuotaPart, ...]
 """The clients that have a quota together. The parts have different types, and are sorted."""
@@ -147,8 +153,8 @@ class Image:
         self.next_producer_id = 0
         """The first producer id that was not given to a broker yet."""
         self.partition_count = 0
-        self.remote_removals: dict[bytes, str] = {}
-        """The id and the name of each topic that may still have objects from before its deletion, or before it switched tiering off."""
+        self.remote_removals: dict[bytes, RemoteRemovalRecord] = {}
+        """By id, the topics that may still have objects from before their deletion, or before they switched tiered storage off."""
 
     def apply(self, record: MetadataRecord) -> None:
         """Apply the next record of the log."""
@@ -192,7 +198,7 @@ class Image:
             case RemoteRemovalRecord(done=True):
                 self.remote_removals.pop(record.topic_id, None)
             case RemoteRemovalRecord():
-                self.remote_removals[record.topic_id] = record.name
+                self.remote_removals[record.topic_id] = record
 
     def copy(self) -> Image:
         """Return an equal image. Later records change only one of them; they share lists, but no record changes a list."""
@@ -223,7 +229,7 @@ class Image:
             for index, partition in enumerate(topic.partitions):
                 if partition.remote != _NO_REMOTE_LOG:
                     records += _remote_records(topic.topic_id, index, partition.remote)
-        records += (RemoteRemovalRecord(topic_id, name) for topic_id, name in self.remote_removals.items())
+        records += self.remote_removals.values()
         records += (credential for user in self.users.values() for credential in user.values())
         if self.next_producer_id:
             records.append(ProducerIdsRecord(-1, -1, self.next_producer_id))

@@ -233,6 +233,8 @@ class RemoteRemovalRecord(NamedTuple):
 
     topic_id: bytes
     name: str
+    offset: int
+    """Where this happened in the metadata log."""
     done: bool = False
 
 
@@ -403,7 +405,11 @@ _LAYOUTS: Final[dict[type, tuple[int, int, Layout[Any]]]] = {
             {0: ("removed_below_epoch", INT32), 1: ("unknown_below_epoch", INT32)},
         ),
     ),
-    RemoteRemovalRecord: (101, 0, Layout(RemoteRemovalRecord, {"topic_id": UUID, "name": STRING, "done": BOOL})),
+    RemoteRemovalRecord: (
+        101,
+        0,
+        Layout(RemoteRemovalRecord, {"topic_id": UUID, "name": STRING, "offset": INT64, "done": BOOL}),
+    ),
 }
 _BY_TYPE: Final = {(kind, version): layout for kind, version, layout in _LAYOUTS.values()}
 

@@ -126,6 +126,7 @@ class Partition:
         "topic",
         "topic_id",
         "waiting",
+        "wanted_start",
     )
 
     def __init__(
@@ -144,6 +145,8 @@ class Partition:
         self.log = log
         self.remote = RemoteLog()
         """The remote segments in the committed metadata. `log` has only the local records."""
+        self.wanted_start = -1
+        """On the leader of a tiered partition: the start offset that DeleteRecords has asked for."""
         self.node_id = node_id
         self.leader = NO_LEADER_ID
         self.leader_epoch = self.partition_epoch = -1
@@ -214,6 +217,7 @@ class Partition:
         """
         awaited, self._awaited, self._flushed = self._awaited + self._flushed, deque(), deque()
         self._uncommitted.clear()
+        self.wanted_start = -1
         self.in_sync = None
         for session in list(self.sessions.values()):
             session.forget(self)
@@ -252,7 +256,9 @@ class Partition:
 
     @property
     def low_watermark(self) -> int:
-        """No in-sync replica has records below it."""
+        """No in-sync replica has records below it. Or the metadata has this start offset, so that no later leader serves them."""
+        if self.remote.start_offset >= self.log_start_offset:
+            return self.log_start_offset
         followers = (self.sessions.get(node_id) for node_id in self.isr if node_id != self.node_id)
         starts = (-1 if session is None else session.positions[self].log_start_offset for session in followers)
         return min([self.log.start_offset, *starts])
@@ -477,10 +483,10 @@ class Partition:
             if not isinstance(known, ErrorCode):
                 end_offset = known.last_offset + 1
                 return Appended(
-                    ErrorCode.NONE, known.base_offset, known.timestamp, log.start_offset, end_offset=end_offset
+                    ErrorCode.NONE, known.base_offset, known.timestamp, self.log_start_offset, end_offset=end_offset
                 )
             if known:
-                return Appended(known, log_start_offset=log.start_offset)
+                return Appended(known, log_start_offset=self.log_start_offset)
         size = batch.size
         data = records if type(records) is memoryview and len(records) == size else memoryview(records)[:size]
         batch.position = 0  # an earlier call may have tried to join it
@@ -501,7 +507,7 @@ class Partition:
         self._appended(batches)
         base_offset = batch.base_offset
         end_offset = base_offset + batch.record_count
-        return Appended(_NONE, base_offset, append_time, log.start_offset, None, None, end_offset, batches[1:])
+        return Appended(_NONE, base_offset, append_time, self.log_start_offset, None, None, end_offset, batches[1:])
 
     def _write(self, data: memoryview, batches: list[Batch], now: Instant) -> bool:
         """Append as many of `batches` as the segment and the disk take at once, and remove the others from the list."""
@@ -605,7 +611,7 @@ class Partition:
     def delete_records(self, before: int) -> ErrorCode:
         """Raise the log start offset to `before`, or to the high watermark for -1. It never decreases.
 
-        The cleanup policy of the topic must contain `delete`.
+        The cleanup policy of the topic must contain `delete`. On a tiered topic, this only sets `wanted_start`.
         """
         log = self.log
         if not log.config.deletes:
@@ -613,7 +619,9 @@ class Partition:
         offset = self.high_watermark if before == HIGH_WATERMARK else before
         if not 0 <= offset <= self.high_watermark:
             return ErrorCode.OFFSET_OUT_OF_RANGE
-        if offset > log.start_offset:
+        if log.config.remote_storage_enable or self.remote.start_offset >= 0:
+            self.wanted_start = max(self.wanted_start, offset)
+        elif offset > log.start_offset:
             try:
                 log.delete_before(offset)
             except StorageError as error:
@@ -624,7 +632,7 @@ class Partition:
         return ErrorCode.NONE
 
     def _refused(self, refusal: InvalidBatch) -> Appended:
-        start_offset = -1 if refusal.before_log else self.log.start_offset
+        start_offset = -1 if refusal.before_log else self.log_start_offset
         return Appended(refusal.code, -1, -1, start_offset, refusal.message, refusal.record_errors)
 
     def _appended(self, batches: list[Batch]) -> None:

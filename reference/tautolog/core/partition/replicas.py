@@ -277,7 +277,8 @@ class Replicas:
         key = tuple(topic.configs.items())
         found = self._log_configs.get(key)
         if found is None:
-            found = self._log_configs[key] = effective.log_config(self._config, topic.configs)
+            convert = effective.tiered_log_config if topic.tiered else effective.log_config
+            found = self._log_configs[key] = convert(self._config, topic.configs)
         return found
 
     def _configure(self, changes: Changes) -> None:

@@ -95,6 +95,7 @@ class State(NamedTuple):
     """What a new cluster must know about a partition, besides its segments. `configs` are those that were set on the topic.
 
     Segments below `start_offset`, and those of a leader epoch below `removed_below_epoch`, wait for their removal.
+    `start_offset` is -1 before the first segment.
     """
 
     topic: str

@@ -1,0 +1,28 @@
+"""Asks the controller for a change of the state of tiered storage."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from tautolog.core.channel import ControllerChannel
+from tautolog.core.messages.alter_remote_log import AlterRemoteLogRequest
+from tautolog.core.messages.api_keys import ALTER_REMOTE_LOG
+from tautolog.core.remote.tasks import Task, longer
+from tautolog.core.slices import Work
+
+_TIMEOUT_MS: Final = 5000
+_IMAGE_MS: Final = 250
+"""The image of a broker has a committed change a moment after the answer."""
+
+
+def asking(task: Task, channel: ControllerChannel, request: AlterRemoteLogRequest) -> Work:
+    """Send a request again and again. The task must end when the image has the change, or shows that it cannot get it.
+
+    The answer decides nothing: after an error or a timeout, an earlier copy of the request may still have succeeded.
+    """
+    backoff_ms = _IMAGE_MS
+    while True:
+        yield from task.outcome(partial(channel.send, ALTER_REMOTE_LOG, (0, 0), request, timeout_ms=_TIMEOUT_MS))
+        yield from task.sleep(backoff_ms)
+        backoff_ms = longer(backoff_ms)

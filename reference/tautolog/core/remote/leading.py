@@ -1,0 +1,310 @@
+"""What the leader of a tiered partition does in one leader epoch.
+
+There are three tasks, which do not wait for each other:
+
+* The *copy* uploads the next complete segment below the last stable offset, and asks the controller to publish it.
+* The *move* asks the controller for a later start offset, for retention or DeleteRecords. It needs no store.
+* The *upkeep* describes the partition in the store, and sweeps its folder.
+
+None of them changes the log. Each replica deletes its own segments when its image has the result (`tiering`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+from tautolog.core.channel import ControllerChannel
+from tautolog.core.log.producers import ProducerStates
+from tautolog.core.log.segment import Segment
+from tautolog.core.messages.alter_remote_log import AlterRemoteLogRequest
+from tautolog.core.metadata import image
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.partition import Partition
+from tautolog.core.ports import StorageError
+from tautolog.core.remote import keys, policy
+from tautolog.core.remote.changes import asking
+from tautolog.core.remote.keys import UploadName
+from tautolog.core.remote.objects import State, encode_published, encode_state
+from tautolog.core.remote.removals import LONGEST_PAUSE
+from tautolog.core.remote.segments import SEGMENT, RemoteSegment
+from tautolog.core.remote.sweeps import Findings, Remover, Sweep
+from tautolog.core.remote.tasks import LONGEST_BACKOFF_MS, Task
+from tautolog.core.remote.uploads import Copies, Upload
+from tautolog.core.runtime import Runtime
+from tautolog.core.slices import Work
+from tautolog.core.steps import Steps
+from tautolog.core.store_calls import NotFound
+from tautolog.core.timers import Action
+
+
+class Shared(NamedTuple):
+    """What the leaders of one broker share."""
+
+    runtime: Runtime
+    metadata: Metadata
+    channel: ControllerChannel
+    copies: Copies
+    cluster_id: str
+    interval_ms: Callable[[], int]
+    count_removed: Callable[[int], None]
+
+
+class Leading:
+    """The tasks of one partition. Each `begin_*` takes the function to call when its task has ended."""
+
+    def __init__(self, shared: Shared, partition: Partition) -> None:
+        self.partition = partition
+        self.findings: Findings | None = None
+        """Of the last sweep of the whole folder."""
+        self._shared = shared
+        self._runtime = shared.runtime
+        self._store = shared.copies.store
+        self._epoch = partition.leader_epoch
+        self._name = f"{partition.topic}-{partition.index}"
+        self._folder = keys.partition_folder(shared.cluster_id, partition.topic, partition.topic_id, partition.index)
+        self._tasks: dict[str, Task] = {}
+        self._copy_after_ms = 0
+        self._marked_to = partition.remote.end_offset  # the first sweep marks the earlier segments
+        self._described: tuple[State, str] | None = None
+        self._swept_below = -1
+        self._sweep_at_ms = 0
+        self._intervals = 1
+
+    @property
+    def current(self) -> bool:
+        """Whether this is still the leader of a tiered partition, in the same epoch."""
+        partition = self.partition
+        topic = self._shared.metadata.image.by_id.get(partition.topic_id)
+        return partition.leads and partition.leader_epoch == self._epoch and topic is not None and topic.tiered
+
+    def wake(self) -> None:
+        """The metadata has changed, so a task may have ended."""
+        for task in list(self._tasks.values()):
+            task.wake()
+
+    def _begin(self, kind: str, valid: Callable[[], bool], work: Callable[[Task], Work], then: Action) -> None:
+        def ended() -> None:
+            del self._tasks[kind]
+            then()
+
+        task = Task(self._runtime, f"the {kind} of {self._name}", lambda: self.current and valid(), ended)
+        self._tasks[kind] = task
+        task.start(work(task))
+
+    def _request(self, start_offset: int, segment: bytes | None = None) -> AlterRemoteLogRequest:
+        partition = self.partition
+        return AlterRemoteLogRequest(
+            partition.node_id, partition.topic_id, partition.index, self._epoch, start_offset, segment
+        )
+
+    # the start offset
+
+    def moving_start(self, then: Action) -> Work:
+        """Ask for a later start offset, if there is a reason. Raises `StorageError`."""
+        partition, log = self.partition, self.partition.log
+        if "move" in self._tasks:
+            return
+        offset = partition.wanted_start
+        if policy.continues(log, partition.remote):
+            retained = yield from policy.retained_from(log, partition.remote, self._runtime.now.wall_ms)
+            offset = max(offset, retained if retained <= log.high_watermark else -1)
+        if partition.remote.start_offset < 0 and offset <= log.start_offset:
+            return  # the first segment brings the start
+        # Without remote segments, the local start counts. It is higher if this replica has deleted records before the topic was tiered.
+        offset = max(offset, partition.log_start_offset)
+        if offset > partition.remote.start_offset:
+            work = partial(asking, channel=self._shared.channel, request=self._request(offset))
+            self._begin("move", lambda: partition.remote.start_offset < offset, work, then)
+
+    # the copy
+
+    @property
+    def pauses(self) -> bool:
+        """Whether the last copy has failed a moment ago."""
+        return self._runtime.now.monotonic_ms < self._copy_after_ms
+
+    def next_segment(self) -> Segment | None:
+        """Return the segment to upload when it is below the last stable offset. Raises `StorageError`."""
+        partition, log, remote = self.partition, self.partition.log, self.partition.remote
+        if (
+            "copy" in self._tasks
+            or self.pauses
+            or log.config.remote_log_copy_disable
+            or partition.cutting
+            or not policy.continues(log, remote)
+            or (not remote.segments and 0 <= remote.start_offset < log.start_offset)  # the start moves first
+            or (remote.segments and self.findings is not None and self.findings.has_none)
+        ):
+            return None
+        segment = policy.next_segment(log, remote)
+        if segment is None or any(damage.segment is segment for damage in log.integrity.unrepaired):
+            return None
+        return segment if policy.lag_is_over(log, segment, self._runtime.now.wall_ms) else None
+
+    def is_stable(self, segment: Segment) -> bool:
+        """Whether all records of a segment are committed, and the ends of their transactions, too. Its index must name the aborted ones."""
+        return self.partition.log.integrity.end_of(segment) <= self.partition.last_stable_offset
+
+    def begin_copy(self, segment: Segment, then: Action) -> None:
+        """Upload and publish what the store lacks of a stable segment."""
+        partition, log, known_end = self.partition, self.partition.log, self.partition.remote.end_offset
+        name = UploadName(log.start_offset if known_end < 0 else known_end, self._epoch, self._runtime.chance.uuid())
+        end_offset, start_offset = log.integrity.end_of(segment), log.start_offset
+        uploads: list[Upload] = []
+
+        def valid() -> bool:
+            return (
+                partition.remote.end_offset == known_end
+                and partition.log is log
+                and log.start_offset <= max(name.base_offset, start_offset)
+                and not log.config.remote_log_copy_disable
+            )
+
+        def copying(task: Task) -> Work:
+            producers = yield from self._producers_at_end(task)
+            if producers is None:
+                self._copy_after_ms = self._runtime.now.monotonic_ms + LONGEST_BACKOFF_MS
+                return
+            upload = Upload(self._shared.copies, task, log, self._folder, name, producers)
+            uploads.append(upload)
+            try:
+                copied = yield from upload.copying(end_offset, segment.modified_ms)
+            except StorageError as error:
+                self._give_up(upload, error)
+                return
+            if start_offset > name.base_offset:
+                lost = f"offsets {name.base_offset} to {start_offset - 1}"
+                self._runtime.report(
+                    "error", f"{self._name}: {lost} are neither in the published segments nor in this log"
+                )
+            request = self._request(name.base_offset if known_end < 0 else 0, SEGMENT.encode(copied))
+            yield from asking(task, self._shared.channel, request)
+
+        def ended() -> None:
+            for upload in uploads:
+                upload.stop()
+            then()
+
+        self._begin("copy", valid, copying, ended)
+
+    def _give_up(self, upload: Upload, error: StorageError) -> None:
+        """Nobody has asked to publish this upload, so its objects can go at once. A sweep would wait until the end has passed them."""
+        self._runtime.report("warning", f"{self._name} is uploaded later: {error}")
+        self._shared.copies.errors += 1
+        self._copy_after_ms = self._runtime.now.monotonic_ms + LONGEST_BACKOFF_MS
+        if upload.keys:
+            self._store.delete(upload.keys, lambda _failure: None)
+
+    def _producers_at_end(self, task: Task) -> Steps[ProducerStates | None]:
+        """Read the states of the producers at the remote end. Return None if this may be another store.
+
+        They come from the last segment, because the log keeps only its newest snapshots.
+        """
+        remote, producers = self.partition.remote, ProducerStates()
+        if not remote.segments or self.partition.log.start_offset > remote.end_offset:
+            return producers
+        last = remote.segments[-1]
+        key = keys.index_key(self._folder, last)
+        content: bytes | NotFound = yield from task.success(
+            partial(self._store.get, key, last.index_bytes, last.producers_bytes)
+        )
+        if isinstance(content, NotFound) and (self.findings is None or not self.findings.incomplete):
+            self._sweep_at_ms = 0
+            return None
+        if isinstance(content, NotFound) or not (yield from producers.loading(content)):
+            self._runtime.report("error", f"{key} is missing or damaged: new replicas will not know its idle producers")
+        return producers
+
+    # the upkeep
+
+    def _state(self) -> image.Partition:
+        return self._shared.metadata.image.by_id[self.partition.topic_id].partitions[self.partition.index]
+
+    def _description(self) -> State:
+        topic, state = self._shared.metadata.image.by_id[self.partition.topic_id], self._state()
+        replicas, remote = len(state.replicas) - len(state.removing), state.remote
+        return State(
+            topic.name,
+            len(topic.partitions),
+            replicas,
+            dict(topic.configs),
+            remote.start_offset,
+            remote.removed_below_epoch,
+        )
+
+    def _needs_description(self) -> bool:
+        """A wrong store gets no description, because a restore would believe it."""
+        if self.findings is None or (self.partition.remote.segments and self.findings.has_none):
+            return False
+        return self._described is None or self._described[0] != self._description()
+
+    def _unmarked(self) -> RemoteSegment | None:
+        """The marks come in order, so that a restore can take a gap for a loss. The first sweep adds those of earlier leaders."""
+        remote = self.partition.remote
+        place = remote.place_of(self._marked_to)
+        return remote.segments[place] if self.findings is not None and place < len(remote.segments) else None
+
+    @property
+    def needs_upkeep(self) -> bool:
+        """Whether `begin_upkeep` has work."""
+        return "upkeep" not in self._tasks and (
+            self._runtime.now.monotonic_ms >= self._sweep_at_ms
+            or self._swept_below < self.partition.remote.start_offset
+            or self._unmarked() is not None
+            or self._needs_description()
+        )
+
+    def begin_upkeep(self, then: Action) -> None:
+        """Bring the description in the store up to date, and sweep."""
+        self._begin("upkeep", lambda: True, self._keeping, then)
+
+    def _keeping(self, task: Task) -> Work:
+        remover = Remover(task, self._store, self._shared.count_removed)
+        describing = partial(self._describing, task, remover)
+        if self._needs_description():
+            yield from describing()
+        while (segment := self._unmarked()) is not None:
+            yield from self._marking(task, remover, segment)
+            self._marked_to = segment.end_offset
+
+        def marking(segment: RemoteSegment) -> Work:
+            if segment.end_offset <= self._marked_to:
+                yield from self._marking(task, remover, segment)
+
+        start_offset = self.partition.remote.start_offset
+        sweep = Sweep(remover, self._folder, self._state, describing, marking)
+        may_be_cured = self._swept_below < start_offset and self.findings is not None and self.findings.incomplete
+        if may_be_cured or self._runtime.now.monotonic_ms >= self._sweep_at_ms:
+            self._found((yield from sweep.everything()), removed=remover.removed)
+        elif self._swept_below < start_offset:
+            yield from sweep.expired()
+        self._swept_below = start_offset
+        yield from remover.finishing()
+
+    def _marking(self, task: Task, remover: Remover, segment: RemoteSegment) -> Work:
+        yield from self._describing(task, remover)
+        key = keys.published_key(self._folder, segment)
+        yield from task.success(partial(self._store.put, key, encode_published(segment)))
+
+    def _describing(self, task: Task, remover: Remover) -> Work:
+        """Write the current state, unless the store has it."""
+        state, key = self._description(), keys.state_key(self._folder, self._shared.metadata.end_offset)
+        before = self._described
+        if before is not None and before[0] == state:
+            return
+        yield from task.success(partial(self._store.put, key, encode_state(state)))
+        self._described = state, key
+        if before is not None:
+            yield from remover.removing(before[1])
+
+    def _found(self, findings: Findings, *, removed: int) -> None:
+        if findings.incomplete and findings != self.findings:
+            line = f"{self._name}: {findings.incomplete} remote segments are missing or incomplete in {self._folder}"
+            self._runtime.report("error", line + ("; nothing is uploaded" if findings.has_none else ""))
+        self.findings = findings
+        # The puts of the last leader arrive soon or never, so the pauses grow.
+        self._intervals = 1 if removed or findings.has_none else self._intervals
+        self._sweep_at_ms = self._runtime.now.monotonic_ms + self._intervals * self._shared.interval_ms()
+        self._intervals = min(2 * self._intervals, LONGEST_PAUSE)

@@ -1,0 +1,117 @@
+"""Decides what a tiered log does next: when it rolls, what its leader uploads, and where it begins after retention.
+
+The functions change nothing. Those that look at a local segment may raise `StorageError`.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from operator import attrgetter
+from typing import Final
+
+from tautolog.core.log.config import LogConfig
+from tautolog.core.log.epochs import NO_EPOCH
+from tautolog.core.log.log import Log
+from tautolog.core.log.retention import count_expired, loading_candidates, newest_ms
+from tautolog.core.log.segment import Segment
+from tautolog.core.remote.segments import RemoteLog
+from tautolog.core.slices import ENTRY, Work
+from tautolog.core.steps import Steps, restarting
+
+_BASE_OFFSET: Final = attrgetter("base_offset")
+
+
+def should_roll(log: Log, wall_ms: int) -> bool:
+    """Whether the active segment has waited long enough for its upload. Without appends, nothing else would end it."""
+    config = log.config
+    if not log.segments or not log.segments[-1].size or config.remote_log_copy_disable:
+        return False
+    # Not the timestamps of the records, because a client that sends old ones would get a segment for each few batches.
+    age_ms = wall_ms - log.segments[-1].created_ms
+    return age_ms > config.segment_ms or 0 <= config.local.retention_ms < age_ms
+
+
+def agrees(log: Log, remote: RemoteLog) -> bool:
+    """Whether a log has the published history, as far as both reach. Equal epochs at one offset mean equal records up to it."""
+    last = min(log.end_offset, remote.end_offset) - 1
+    return last < log.start_offset or remote.epoch_at(last) in {NO_EPOCH, log.epochs.epoch_at(last)}
+
+
+def continues(log: Log, remote: RemoteLog) -> bool:
+    """Whether the next remote segment can come from this log."""
+    return log.end_offset >= remote.end_offset and agrees(log, remote)
+
+
+def next_segment(log: Log, remote: RemoteLog) -> Segment | None:
+    """Return the local segment with the first batch that is not in the store, if it gets no more batches."""
+    offset = max(remote.end_offset, log.start_offset)
+    if len(log.segments) < 2 or offset >= log.segments[-1].base_offset:
+        return None
+    segment = log.integrity.segment_of(offset)
+    if offset > segment.base_offset or not segment.size:  # compaction may have removed the rest of it
+        first = log.read_checked(offset, 0, log.end_offset, at_least_one=True)
+        segment = log.integrity.segment_of(log.read_end - 1 if first else log.end_offset)
+    return None if segment is log.segments[-1] else segment
+
+
+def lag_is_over(log: Log, segment: Segment, wall_ms: int) -> bool:
+    """Whether `remote.copy.lag.ms` or `remote.copy.lag.bytes` permits the upload of a segment."""
+    config = log.config
+    lag_ms = config.local.retention_ms if config.remote_copy_lag_ms < 0 else config.remote_copy_lag_ms
+    lag_bytes = config.local.retention_bytes if config.remote_copy_lag_bytes < 0 else config.remote_copy_lag_bytes
+    if lag_ms == 0 or (lag_ms < 0 and lag_bytes < 0):
+        return True
+    newer = sum(later.size for later in log.segments if later.base_offset > segment.base_offset)
+    return 0 <= lag_bytes <= newer or 0 <= lag_ms <= wall_ms - newest_ms(segment)
+
+
+def only_local_bytes(log: Log, remote: RemoteLog) -> int:
+    """Return the size of the records that are not in the store. It can be too small by `index.interval.bytes` and one batch."""
+    first = bisect_left(log.segments, remote.end_offset, key=_BASE_OFFSET)
+    size = sum(segment.size for segment in log.segments[first:])
+    if first and log.integrity.end_of(partly := log.segments[first - 1]) > remote.end_offset:
+        partly.load()
+        position = partly.index.around(remote.end_offset - partly.base_offset)[1]
+        size += partly.size - position if position >= 0 else 0
+    return size
+
+
+def retained_from(log: Log, remote: RemoteLog, wall_ms: int) -> Steps[int]:
+    """Return the first offset that `retention.ms` and `retention.bytes` keep, of the remote and the local records together."""
+    config = log.config
+    if not config.deletes:
+        return remote.start_offset
+    count = _count_remote(log, remote, config, wall_ms)
+    if count < len(remote.segments):
+        offset = remote.segments[count].base_offset
+        yield ENTRY * (count + len(log.segments))
+        return offset
+    end_offset = remote.end_offset
+
+    def expired(limits: LogConfig) -> int:
+        return count_expired(log.segments, limits, wall_ms, log.start_offset, log.end_offset, log.high_watermark)
+
+    def loading() -> Work:
+        return loading_candidates(log.segments, config, wall_ms, expired(config._replace(retention_ms=-1)))
+
+    yield from restarting(loading, lambda: log.version)
+    count = expired(config)
+    return max(end_offset, _base_of(log.segments, count, log.end_offset)) if count else end_offset
+
+
+def _base_of(segments: Sequence[Segment], place: int, end_offset: int) -> int:
+    return segments[place].base_offset if place < len(segments) else end_offset
+
+
+def _count_remote(log: Log, remote: RemoteLog, config: LogConfig, wall_ms: int) -> int:
+    segments, count = remote.segments, 0
+    if config.retention_bytes >= 0:
+        excess = remote.size_bytes + only_local_bytes(log, remote) - config.retention_bytes
+        while count < len(segments) and excess >= segments[count].size_bytes:
+            excess -= segments[count].size_bytes
+            count += 1
+    if config.retention_ms >= 0:
+        while count < len(segments) and wall_ms - segments[count].newest_ms > config.retention_ms:
+            count += 1
+    return count

@@ -1,0 +1,98 @@
+"""Work in slices that can also wait: for the store, for the controller, or for a time.
+
+An upload is a long sequence of such waits. As a generator it reads from top to bottom, and one condition ends it at any of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, TypeAlias, TypeVar
+
+from tautolog.core.runtime import Runtime
+from tautolog.core.slices import Work
+from tautolog.core.steps import Steps
+from tautolog.core.store_calls import StoreFailure
+from tautolog.core.timers import Action
+
+FIRST_BACKOFF_MS: Final = 100
+LONGEST_BACKOFF_MS: Final = 5000
+
+_WAIT: Final = -1
+
+T = TypeVar("T")
+Call: TypeAlias = Callable[[Callable[[T], None]], object]
+"""Begins something, and later calls its argument once with the outcome."""
+
+
+def longer(backoff_ms: int) -> int:
+    """Return the pause after the next failure."""
+    return min(max(2 * backoff_ms, FIRST_BACKOFF_MS), LONGEST_BACKOFF_MS)
+
+
+class Task:
+    """One such work. It stops at the first `yield` after which it is not `valid`. `ended` is called once, however it ends."""
+
+    def __init__(self, runtime: Runtime, what: str, valid: Callable[[], bool], ended: Action) -> None:
+        self._runtime = runtime
+        self._what = what
+        self._valid = valid
+        self._ended = ended
+        self._work: Work | None = None
+        self._waiting = False
+
+    def start(self, work: Work) -> None:
+        """Begin the work in a step of its own, so that `ended` never runs inside this call."""
+        self._work, self._waiting = work, True
+        self._runtime.after(0, self.wake)
+
+    def wake(self) -> None:
+        """Let waiting work check whether it can continue, or must stop."""
+        if self._waiting:
+            self._waiting = False
+            self._runtime.slices.start(self._what, self._running())
+
+    def _running(self) -> Work:
+        assert self._work is not None
+        try:
+            while self._valid() and (cost := next(self._work, None)) is not None:
+                if cost == _WAIT:
+                    self._waiting = True
+                    return
+                yield cost
+        except Exception:
+            self._end(LONGEST_BACKOFF_MS)  # the next try would probably fail in the same way
+            raise
+        self._end(0)
+
+    def _end(self, delay_ms: int) -> None:
+        self._work = None
+        self._runtime.after(delay_ms, self._ended)
+
+    def until(self, condition: Callable[[], bool]) -> Work:
+        """Wait for a condition. The code that makes it true must call `wake`."""
+        while not condition():
+            yield _WAIT
+
+    def outcome(self, call: Call[T]) -> Steps[T]:
+        """Wait for the outcome of a call."""
+        outcomes: list[T] = []
+
+        def then(outcome: T) -> None:
+            outcomes.append(outcome)
+            self.wake()
+
+        call(then)
+        yield from self.until(lambda: bool(outcomes))
+        return outcomes[0]
+
+    def sleep(self, delay_ms: int) -> Work:
+        """Wait for a time."""
+        yield from self.outcome(lambda then: self._runtime.after(delay_ms, lambda: then(None)))
+
+    def success(self, call: Call[T | StoreFailure]) -> Steps[T]:
+        """Repeat a call to the store until the store answers it."""
+        backoff_ms = 0
+        while isinstance(outcome := (yield from self.outcome(call)), StoreFailure):
+            backoff_ms = longer(backoff_ms)
+            yield from self.sleep(backoff_ms)
+        return outcome

@@ -1,0 +1,291 @@
+"""Tiered storage on one broker: decides when each tiered partition is looked at, and how many of them use the store at once.
+
+Each replica rolls an idle segment, and deletes local segments. It deletes only below the remote end in its own image, which is
+committed. The leader also has the tasks of `leading`.
+
+A small disk fills in seconds, so nothing waits for the interval: a partition is looked at when a segment ends, when its remote state
+changes, and when one of its tasks ends. A broker without tiered topics sets no timer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from tautolog.core.channel import ControllerChannel
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.configs.definitions import Resource
+from tautolog.core.metadata.publisher import Changes, Metadata
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.replicas import Replicas
+from tautolog.core.ports import StorageError
+from tautolog.core.problems import OwnProblem
+from tautolog.core.remote import policy
+from tautolog.core.remote.leading import Leading, Shared
+from tautolog.core.remote.port import URL, ObjectStore
+from tautolog.core.remote.removals import Removals
+from tautolog.core.remote.uploads import Copies
+from tautolog.core.runtime import Runtime
+from tautolog.core.slices import FILE, RECORD, Job, Work
+from tautolog.core.timers import Timer
+from tautolog.core.topic_partition import TopicPartition
+
+INTERVAL: Final = "remote.log.manager.task.interval.ms"
+COPIES_AT_ONCE: Final = 2
+UPKEEPS_AT_ONCE: Final = 2
+_FIRST_POLL_MS: Final = 10
+_LONGEST_POLL_MS: Final = 1000
+
+
+class Tiering:
+    """The tiered partitions of `replicas`."""
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        metadata: Metadata,
+        config: BrokerConfig,
+        replicas: Replicas,
+        store: ObjectStore,
+        channel: ControllerChannel,
+        *,
+        node_id: int,
+        cluster_id: str,
+    ) -> None:
+        self.removed_objects = 0
+        self.copies = Copies(runtime, config, store)
+        self._runtime = runtime
+        self._metadata = metadata
+        self._config = config
+        self._replicas = replicas
+        self._node_id = node_id
+        self._shared = Shared(runtime, metadata, channel, self.copies, cluster_id, self._interval_ms, self._count)
+        self._removals = Removals(
+            runtime,
+            metadata,
+            store,
+            channel,
+            node_id=node_id,
+            cluster_id=cluster_id,
+            interval_ms=self._interval_ms,
+            count=self._count,
+        )
+        self._tiered: dict[TopicPartition, None] = {}
+        self._folders: dict[str, TopicPartition] = {}
+        self._leading: dict[TopicPartition, Leading] = {}
+        self._due: dict[TopicPartition, None] = {}
+        self._polls: dict[TopicPartition, tuple[Timer, int]] = {}
+        self._to_copy: dict[Leading, None] = {}
+        self._to_keep: dict[Leading, None] = {}
+        self._copying = self._keeping = 0
+        self._job: Job | None = None
+        self._soon: Timer | None = None
+        self._round: Timer | None = None
+        replicas.watch.rolled = self._rolled
+        runtime.problems.watch(self._problems)
+
+    def _interval_ms(self) -> int:
+        return self._config.get_int(INTERVAL)
+
+    def _count(self, removed: int) -> None:
+        self.removed_objects += removed
+
+    def lag_bytes(self) -> int:
+        """Return the size of the complete segments that this broker has still to upload."""
+        return sum(
+            segment.size
+            for partition in (leading.partition for leading in self._leading.values())
+            if not partition.log.config.remote_log_copy_disable
+            for segment in partition.log.segments[:-1]
+            if partition.log.integrity.end_of(segment) > partition.remote.end_offset
+        )
+
+    def _problems(self) -> Iterator[OwnProblem]:
+        if self._tiered and not self.copies.store.url:
+            advice = f"start it with the {URL} of the other brokers"
+            yield OwnProblem("remote-data-missing", "has tiered partitions, but no store", advice, list(self._tiered))
+        findings = {
+            key: one.findings for key, one in self._leading.items() if one.findings and one.partition.remote.segments
+        }
+        if absent := [key for key, found in findings.items() if found.has_none]:
+            text = "finds none of the remote segments of some partitions in its store, and does not upload them"
+            advice = f"correct {URL}; if the objects are lost, delete their records"
+            yield OwnProblem("remote-data-missing", text, advice, absent)
+        if damaged := [key for key, found in findings.items() if found.incomplete and not found.has_none]:
+            advice = "restore the objects, or delete their records; its log names the folders"
+            yield OwnProblem("remote-data-missing", "misses objects of remote segments", advice, damaged)
+
+    # when
+
+    def changed(self, changes: Changes) -> None:
+        """Called after each change of the metadata, when the partitions have it."""
+        image = self._metadata.image
+        keys = [(topic.name, index) for topic in changes.deleted for index in range(len(topic.partitions))]
+        for topic_id, index in (*changes.partitions, *changes.remote):
+            if (topic := image.by_id.get(topic_id)) is not None:
+                keys.append((topic.name, index))
+        for kind, name in changes.configs:
+            if kind == Resource.BROKER:
+                keys += self._tiered
+            elif kind == Resource.TOPIC and name in image.topics:
+                keys += [(name, index) for index in range(len(image.topics[name].partitions))]
+        for key in keys:
+            if key in self._tiered or self._is_tiered(key):
+                self._tiered[key] = None
+                self.look(key)
+        if self._tiered and self._round is None:
+            self._look_at_all_later()
+        self._removals.look()
+
+    def _is_tiered(self, key: TopicPartition) -> bool:
+        topic = self._metadata.image.topics.get(key[0])
+        if topic is None or not topic.tiered or key[1] >= len(topic.partitions):
+            return False
+        return self._node_id in topic.partitions[key[1]].replicas
+
+    def _look_at_all_later(self) -> None:
+        def due() -> None:
+            self._round = None
+            if self._tiered:
+                self._look_at_all_later()
+                self._due.update(self._tiered)
+                self._run_soon()
+
+        delay_ms = min(self._interval_ms(), max(1, self._config.get_int("log.retention.check.interval.ms")))
+        self._round = self._runtime.after(delay_ms, due)
+
+    def _rolled(self, folder: str) -> None:
+        if folder in self._folders:
+            self.look(self._folders[folder])
+
+    def look(self, key: TopicPartition) -> None:
+        """Look at a partition in a later step."""
+        self._due[key] = None
+        self._run_soon()
+
+    def _poll(self, key: TopicPartition) -> None:
+        """Look again after a growing pause. A hook at the high watermark would cost each append of each partition."""
+        timer, delay_ms = self._polls.get(key, (None, _FIRST_POLL_MS // 2))
+        if timer is None or timer.action is None:
+            delay_ms = min(2 * delay_ms, _LONGEST_POLL_MS)
+            self._polls[key] = self._runtime.after(delay_ms, partial(self.look, key)), delay_ms
+
+    def _run_soon(self) -> None:
+        def run() -> None:
+            self._soon = None
+            if self._job is None or not self._job.running:
+                self._job = self._runtime.slices.start("tiered storage", self._looking_at_due())
+
+        if self._soon is None:
+            self._soon = self._runtime.after(0, run)
+
+    # what
+
+    def _looking_at_due(self) -> Work:
+        while self._due:
+            key = next(iter(self._due))
+            del self._due[key]
+            partition = self._track(key)
+            if partition is not None:
+                log = partition.log
+                try:
+                    for cost in self._looking(key, partition):
+                        yield cost
+                        if self._replicas.partitions.get(key) is not partition or partition.log is not log:
+                            self._due[key] = None
+                            break
+                except StorageError as error:
+                    self._runtime.report("warning", f"{log.folder}: tiered storage is tried again later: {error}")
+                except Exception:
+                    self._run_soon()  # for the other partitions
+                    raise
+            self._begin_tasks()
+            yield RECORD
+
+    def _track(self, key: TopicPartition) -> Partition | None:
+        """Return a partition if it is tiered and open, and give its leader the tasks of its epoch."""
+        partition, leading = self._replicas.partitions.get(key), self._leading.get(key)
+        if leading is not None:
+            leading.wake()
+            if leading.partition is not partition or not leading.current:
+                del self._leading[key]
+        if not self._is_tiered(key):
+            for known in (self._tiered, self._polls):
+                known.pop(key, None)
+            if len(self._folders) > 2 * len(self._tiered):
+                self._folders = {folder: one for folder, one in self._folders.items() if one in self._tiered}
+            return None
+        if partition is None or not partition.log.config.remote_storage_enable:  # both happen in slices
+            self._poll(key)
+            return None
+        self._folders[partition.log.folder] = key
+        if partition.leads and key not in self._leading:
+            self._leading[key] = Leading(self._shared, partition)
+        return partition
+
+    def _looking(self, key: TopicPartition, partition: Partition) -> Work:
+        log, now = partition.log, self._runtime.now
+        partition.look_at_deletions()
+        waits = _deletable_below(partition) < min(partition.remote.end_offset, log.end_offset)
+        # The leader's part comes first, because a full disk can refuse the other one, and only uploads make room.
+        leading = self._leading.get(key)
+        if leading is not None:
+            if leading.needs_upkeep:
+                self._to_keep[leading] = None
+            if (segment := leading.next_segment()) is not None:
+                if leading.is_stable(segment):
+                    self._to_copy[leading] = None
+                else:
+                    waits = True
+            waits |= leading.pauses
+        if waits:
+            self._poll(key)
+        else:
+            self._polls.pop(key, None)
+        if leading is not None:
+            yield from leading.moving_start(partial(self.look, key))
+        if (start_offset := min(partition.remote.start_offset, _deletable_below(partition))) > log.start_offset:
+            log.delete_before(start_offset)
+            yield 4 * FILE
+        yield from log.deleting_expired(now, partial(_deletable_below, partition))
+        if not partition.cutting and policy.should_roll(log, now.wall_ms):
+            log.roll(now)
+            yield FILE
+
+    def _begin_tasks(self) -> None:
+        """Partitions take turns, each with one segment."""
+        while self._to_copy and self._copying < COPIES_AT_ONCE:
+            leading = _take(self._to_copy)
+            with suppress(StorageError):  # the next look reports it
+                segment = leading.next_segment() if leading.current else None
+                if segment is not None and leading.is_stable(segment):
+                    self._copying += 1
+                    leading.begin_copy(segment, partial(self._copied, leading))
+        while self._to_keep and self._keeping < UPKEEPS_AT_ONCE:
+            leading = _take(self._to_keep)
+            if leading.current and leading.needs_upkeep:
+                self._keeping += 1
+                leading.begin_upkeep(partial(self._kept, leading))
+
+    def _copied(self, leading: Leading) -> None:
+        self._copying -= 1
+        self.look((leading.partition.topic, leading.partition.index))
+
+    def _kept(self, leading: Leading) -> None:
+        self._keeping -= 1
+        self.look((leading.partition.topic, leading.partition.index))
+
+
+def _deletable_below(partition: Partition) -> int:
+    """A follower may have other records than the published ones. It keeps them until it has compared its log with the leader's."""
+    if partition.cutting or not policy.agrees(partition.log, partition.remote):
+        return -1
+    return min(partition.remote.end_offset, partition.high_watermark)
+
+
+def _take(waiting: dict[Leading, None]) -> Leading:
+    first = next(iter(waiting))
+    del waiting[first]
+    return first

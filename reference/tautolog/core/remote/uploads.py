@@ -1,0 +1,179 @@
+"""Copies the batches of one local segment into the store, as the objects of a remote segment.
+
+Each batch is checked on its way, so damaged data never gets there. A broker has only a few parts in memory, whatever the size of its
+segments and the number of its partitions. A put that fails is repeated with the same key and the same bytes, so it does no harm if the
+first one arrives later.
+"""
+
+from __future__ import annotations
+
+import math
+from functools import partial
+from typing import Final
+
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.log.log import Log
+from tautolog.core.log.producers import ProducerStates
+from tautolog.core.messages._base import Buffer
+from tautolog.core.records.batch import batches
+from tautolog.core.records.crc32c import crc32c
+from tautolog.core.records.timestamps import mend
+from tautolog.core.remote import keys
+from tautolog.core.remote.keys import UploadName
+from tautolog.core.remote.objects import Chunk, Index, encode_index
+from tautolog.core.remote.port import ObjectStore
+from tautolog.core.remote.segments import EpochStart, RemoteSegment
+from tautolog.core.remote.tasks import Task, longer
+from tautolog.core.runtime import Runtime
+from tautolog.core.slices import RECORD, Work
+from tautolog.core.steps import Steps, bytes_cost
+from tautolog.core.store_calls import StoreFailure
+
+CHUNK_BYTES: Final = 1 << 20
+PART_BYTES: Final = 8 << 20
+MOST_ABORTED: Final = 10_000
+"""A segment ends early after this number of aborted transactions, because a reader decodes its index in one step."""
+OPEN_PUTS: Final = 3
+"""The puts of one upload that may wait for their answer while it reads the next part."""
+
+RATE: Final = "remote.log.manager.copy.max.bytes.per.second"
+_LOOK_AGAIN_MS: Final = 500
+"""The longest time until a waiting upload notices a higher rate."""
+
+
+class Copies:
+    """What the uploads of one broker share: the store, the limit of their rate, and the counters for the metrics."""
+
+    def __init__(self, runtime: Runtime, config: BrokerConfig, store: ObjectStore) -> None:
+        self.runtime = runtime
+        self.store = store
+        self.copied_bytes = 0
+        self.errors = 0
+        self._config = config
+        self._owed_bytes = 0.0
+        self._paid_ms = 0
+
+    def admitting(self, task: Task, size: int) -> Work:
+        """Wait until the earlier bytes have had their time, and count these. So a part of any size gets through."""
+        while True:
+            now_ms, rate = self.runtime.now.monotonic_ms, self._config.get_int(RATE)
+            self._owed_bytes = max(0.0, self._owed_bytes - rate * (now_ms - self._paid_ms) / 1000)
+            self._paid_ms = now_ms
+            wait_ms = math.floor(1000 * self._owed_bytes / rate)
+            if not wait_ms:
+                self._owed_bytes += size
+                return
+            yield from task.sleep(min(wait_ms, _LOOK_AGAIN_MS))
+
+
+class Upload:
+    """One attempt to copy a part of `log` into `folder`. `producers` are the states at its base offset."""
+
+    def __init__(
+        self, copies: Copies, task: Task, log: Log, folder: str, name: UploadName, producers: ProducerStates
+    ) -> None:
+        self.keys: list[str] = []
+        """The objects that may exist."""
+        self._copies = copies
+        self._task = task
+        self._log = log
+        self._folder = folder
+        self._name = name
+        self._producers = producers
+        self._chunks: list[Chunk] = []
+        self._epochs: list[EpochStart] = []
+        self._part: list[Buffer] = []
+        self._part_size = self._parts = self._open = 0
+        self._stopped = False
+
+    def stop(self) -> None:
+        """Repeat no more puts."""
+        self._stopped = True
+
+    def copying(self, end_offset: int, modified_ms: int) -> Steps[RemoteSegment]:
+        """Copy batches below `end_offset`, at least one, and return when the store has all objects. Raises `StorageError`."""
+        log, name = self._log, self._name
+        # Only `internal.segment.bytes` makes segments smaller than a chunk. They are for tests, which need several chunks and parts.
+        size = log.config.segment_bytes
+        chunk_bytes, part_bytes = (CHUNK_BYTES, PART_BYTES) if size >= CHUNK_BYTES else (size // 6, size // 3)
+        offset = max(name.base_offset, log.start_offset)
+        while records := log.read_checked(offset, chunk_bytes, end_offset, at_least_one=True):
+            offset = log.read_end
+            yield from self._adding(records, offset)
+            if self._part_size >= part_bytes:
+                yield from self._ending_part()
+            if len(self._producers.aborted) >= MOST_ABORTED:
+                break
+        end_offset = (
+            offset  # so that the last leader epoch is that of the record before the end, also after a compaction
+        )
+        if self._part:
+            yield from self._ending_part()
+        aborted = log.producers.aborted_between(name.base_offset, end_offset)
+        index = encode_index(name.upload_id, Index(self._chunks, aborted))
+        yield len(self._chunks) + len(aborted)
+        producers = yield from self._encoding_producers(end_offset)
+        yield from self._putting(keys.index_key(self._folder, name), index + producers)
+        yield from self._task.until(lambda: not self._open)
+        newest = max(chunk.max_timestamp for chunk in self._chunks)
+        return RemoteSegment(
+            name.base_offset,
+            end_offset,
+            name.leader_epoch,
+            name.upload_id,
+            sum(chunk.size for chunk in self._chunks),
+            self._parts,
+            len(index),
+            len(producers),
+            newest,
+            newest if newest >= 0 else modified_ms,
+            self._epochs,
+        )
+
+    def _adding(self, records: Buffer, end_offset: int) -> Work:
+        epochs, newest = self._epochs, -1
+        for batch in batches(records):
+            cost = mend(records, batch)
+            newest = max(newest, batch.max_timestamp)
+            if not epochs or epochs[-1].epoch != batch.leader_epoch:
+                epochs.append(EpochStart(batch.leader_epoch, batch.base_offset if epochs else self._name.base_offset))
+            self._producers.observe(batch, records)
+            yield cost + RECORD
+        self._chunks.append(Chunk(end_offset, self._parts, self._part_size, len(records), crc32c(records), newest))
+        self._part.append(records)
+        self._part_size += len(records)
+        yield bytes_cost(len(records))
+
+    def _ending_part(self) -> Work:
+        key, data = keys.part_key(self._folder, self._name, self._parts), b"".join(self._part)
+        self._part, self._part_size, self._parts = [], 0, self._parts + 1
+        yield from self._putting(key, data)
+
+    def _encoding_producers(self, end_offset: int) -> Steps[bytes]:
+        producers = self._producers
+        producers.forget_before(end_offset)  # the index has the aborted transactions
+        yield from producers.expiring(self._copies.runtime.now.wall_ms, self._log.config.producer_id_expiration_ms)
+        yield from producers.encoding()
+        return producers.encode()
+
+    def _putting(self, key: str, data: bytes) -> Work:
+        yield from self._task.until(lambda: self._open < OPEN_PUTS)
+        yield from self._copies.admitting(self._task, len(data))
+        self._open += 1
+        self.keys.append(key)
+        self._put(key, data, 0)
+
+    def _put(self, key: str, data: bytes, backoff_ms: int) -> None:
+        copies = self._copies
+
+        def then(failure: StoreFailure | None) -> None:
+            if failure is None:
+                copies.copied_bytes += len(data)
+                self._open -= 1
+            else:
+                copies.errors += 1
+                copies.runtime.after(longer(backoff_ms), partial(self._put, key, data, longer(backoff_ms)))
+            self._task.wake()
+
+        if not self._stopped:
+            copies.store.put(key, data, then)
