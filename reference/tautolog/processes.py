@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError, ProcessPoolExecutor
 from contextlib import suppress
 from multiprocessing import get_context, parent_process
 from threading import Thread
 from typing import Any
+
+PR_SET_PDEATHSIG = 1
 
 
 def process_pool(jobs: int, *, start: str | None = "spawn", max_tasks: int | None = None) -> ProcessPoolExecutor:
@@ -40,11 +43,23 @@ def _prepare_worker() -> None:
     # unless their parent ignores it, as a command in the background of a script does.
     if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
-    Thread(target=_end_with_parent, daemon=True).start()
+    end_with_parent()
 
 
-def _end_with_parent() -> None:
-    """A parent that is killed cannot shut its pool down, and the workers would wait for the next task for ever."""
+def end_with_parent(*, even_if_busy: bool = False) -> None:
+    """A parent that is killed cannot shut its pool down, and the workers would wait for the next task for ever.
+
+    A thread cannot act while a long call into C holds the GIL. With `even_if_busy`, Linux then kills the process. It also does so
+    when only the thread of the parent ends that has started it.
+    """
+    if even_if_busy and sys.platform == "linux":
+        import ctypes  # noqa: PLC0415  # few processes need it
+
+        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    Thread(target=_wait_for_parent, daemon=True).start()
+
+
+def _wait_for_parent() -> None:
     parent = parent_process()
     assert parent is not None
     parent.join()

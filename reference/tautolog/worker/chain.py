@@ -1,6 +1,6 @@
 """Gives each subscription its steps (`steps.py`) at the start of a run of the worker. The test client uses the same.
 
-The order is: expiry, span, decoding, (the ids and the transaction), middleware, timeout, handler.
+The order is: expiry, span, decoding, a process of the pool, (the ids and the transaction), middleware, timeout, handler.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ from tautolog.worker.decoding import decoding
 from tautolog.worker.delay.delays import with_original_offsets
 from tautolog.worker.lifespan import living
 from tautolog.worker.options import Options
+from tautolog.worker.pool import Pool
+from tautolog.worker.spans import span_step
 from tautolog.worker.steps import Step
 from tautolog.worker.subscription import Subscription
 
@@ -36,9 +38,14 @@ async def composed(options: Options, stopping: asyncio.Event) -> AsyncIterator[O
 async def _compose(
     subscription: Subscription,
     options: Options,
-    resources: contextlib.AsyncExitStack,  # noqa: ARG001  # for the steps
+    resources: contextlib.AsyncExitStack,
     state: Step | None,
 ) -> Subscription:
-    outer: list[Step | None] = [state, decoding(subscription)]
+    outer: list[Step | None] = [span_step(subscription, options.group), state, decoding(subscription)]
+    if subscription.processes:
+        pool = Pool(subscription, options.group)
+        await resources.enter_async_context(pool.running())
+        outer.append(pool.reserve)
+        subscription = attrs.evolve(subscription, handler=pool.handle)
     first = [with_original_offsets] if subscription.delayed else []
     return attrs.evolve(subscription, outer=tuple(filter(None, outer)), inner=(*first, *options.middlewares))

@@ -25,7 +25,7 @@ from aiokafka.errors import (
 )
 
 from tautolog.text import escaped
-from tautolog.worker import kafka
+from tautolog.worker import kafka, tracing
 from tautolog.worker.message import Headers, Message, Record, names, writable
 from tautolog.worker.store import DeadLetter, Form
 
@@ -93,9 +93,10 @@ def headers(message: Message, letter: DeadLetter, group: str) -> Headers:
         about[ORIGINAL_HEADER] = message.place
         about[OMITTED_HEADER] = "key,value,headers" if smallest else "value"
     ours = (ID_HEADER, ID_TOPIC_HEADER, ORIGINAL_HEADER, OMITTED_HEADER)
+    given = tracing.replaced(message.headers, message.last_span) if message.in_its_trace else message.headers
     own = [
         (writable(name), value)
-        for name, value in (() if smallest else message.headers)
+        for name, value in (() if smallest else given)
         if not name.startswith(PREFIX) and name not in ours and name not in about
     ]
     return (*own, *((name, str(value).encode(errors="backslashreplace")) for name, value in about.items()))

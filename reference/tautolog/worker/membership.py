@@ -104,7 +104,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         )
         self._fetcher = Fetcher(self._cluster, counters, Reactions(self.leave, self._truncated, self._opener.refresh))
         self._saver = Saver(retrying, self._consumer, self._transactions, history, self._lose)
-        self._runners = Runners(options.concurrency, retrying.available)
+        self._runners = Runners(options.concurrency, retrying.available, options.subscriptions.values())
         self._processor = Processor(
             store=retrying,
             ids=Ids(retrying, self._leases),

@@ -9,6 +9,7 @@ from contextvars import ContextVar
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
+from tautolog.worker import tracing
 from tautolog.worker.encoding import encode
 from tautolog.worker.errors import Reject
 from tautolog.worker.store.base import REVOKED, DeadLetter, Revocable, StoreError
@@ -64,7 +65,8 @@ class Record(NamedTuple):
 class Outbox(Revocable):
     """The records that one run of a handler sends. They are written only if the run succeeds.
 
-    `owner` is the `Outgoing` of the worker. Another worker may have another cluster, so its records do not belong here.
+    `owner` is the `Outgoing` of the worker, or its group in a process of `pool.py`. Another worker may have another cluster, so
+    its records do not belong here.
     """
 
     def __init__(self, owner: object = None) -> None:
@@ -79,8 +81,14 @@ class Outbox(Revocable):
     def add(self, record: Record) -> bool:
         """Add a record, and return whether the run has taken it."""
         if self.open:
+            self.trace(record)
             self.records.append(record)
         return self.open  # read again, because the run may have ended in another thread
+
+    def trace(self, record: Record) -> None:
+        """Give a record its span. The span ends at once, because the record is written later, or never."""
+        if span := tracing.begin_record("create", record.topic, record.fields):
+            span.end()
 
     def send(
         self,
@@ -165,6 +173,8 @@ class Message(Generic[Data_co]):
     first_timestamp: int | None = (
         None  # with `expires_after=`: its dead letter keeps it, so that a redrive keeps its age
     )
+    last_span: Headers = ()  # of the last failed run, for `spans.py`
+    in_its_trace = False  # that span continues the trace of this message, and not of a batch
     _id: str | None = None
 
     def __init__(

@@ -2,6 +2,7 @@
 
 A quarter of `in_flight_bytes` is for fetched batches, and the rest for unfinished messages. They are separate, because batches that
 fill the memory could never become messages. In both, the partition that has waited longest comes first.
+Each priority has an equal part of both, so that the backlog of one cannot keep the messages of another out.
 """
 
 from __future__ import annotations
@@ -92,12 +93,13 @@ class Reader:
         """Let each partition with room turn a part of its backlog into jobs. Return whether one did."""
         if not any(source.backlog for source in self._to_take):
             return False
-        budget = Budget(self._messages_limit, [_memory(source) for source in self._to_take])
+        budgets = self._budgets(self._messages_limit, _memory)
         count, progress = self._cluster.settings["max_poll_records"] or MAX_RECORDS, False
         for source in list(self._to_take):
             partition, backlog, before = source.partition, source.backlog, _memory(source)
             if not backlog or not partition.has_room(self._in_flight):
                 continue
+            budget = budgets[partition.subscription.priority]
             room = room_to_open = budget.room(before)
             if backlog.open_bytes:  # its memory is free only when it was read to its end
                 room = max(room, budget.reserved - (before - backlog.open_bytes))
@@ -109,6 +111,13 @@ class Reader:
             progress = True
             await asyncio.sleep(0)
         return progress
+
+    def _budgets(self, limit: int, used: Callable[[Source], int]) -> dict[int, Budget]:
+        """The budget of each priority."""
+        levels: dict[int, list[int]] = {}
+        for source in self._to_take:
+            levels.setdefault(source.partition.subscription.priority, []).append(used(source))
+        return {priority: Budget(max(1, limit // len(levels)), sizes) for priority, sizes in levels.items()}
 
     def _accept(self, source: Source, count: int, room: int, room_to_open: int) -> None:
         partition = source.partition
@@ -125,8 +134,8 @@ class Reader:
     def _start_fetches(self, tasks: asyncio.TaskGroup) -> bool:
         """Send a fetch to each broker that has none. Return whether no partition is left out."""
         settings, now = self._cluster.settings, asyncio.get_running_loop().time()
-        budget = Budget(self._fetched_limit, [source.backlog.fetched_bytes for source in self._to_fetch])
-        messages = Budget(self._messages_limit, [_memory(source) for source in self._to_take])
+        for_batches = self._budgets(self._fetched_limit, lambda source: source.backlog.fetched_bytes)
+        for_messages = self._budgets(self._messages_limit, _memory)
         size = max(1, settings["max_partition_fetch_bytes"])
         wanted: dict[int, dict[Source, int]] = {}
         left_out = set()
@@ -134,6 +143,8 @@ class Reader:
             if source.fetching or source.partition.revoked:
                 continue
             node, fetched = self._node(source, now), source.backlog.fetched_bytes
+            priority = source.partition.subscription.priority
+            budget, messages = for_batches[priority], for_messages[priority]
             # A partition whose messages do not finish would keep a large batch for long, and many of them all the memory.
             moving = source.partition.has_room(self._in_flight) and messages.room(_memory(source)) > 0
             room = 0 if fetched >= FETCHES_AHEAD * size else budget.room(fetched) if moving else budget.shared
@@ -144,7 +155,8 @@ class Reader:
             else:
                 left_out.add(node)
         for node, sizes in wanted.items():
-            most_bytes = max(1, min(settings["fetch_max_bytes"], budget.free // (2 * len(wanted.keys() | self._busy))))
+            free = sum(for_batches[one].free for one in {source.partition.subscription.priority for source in sizes})
+            most_bytes = max(1, min(settings["fetch_max_bytes"], free // (2 * len(wanted.keys() | self._busy))))
             wait_ms = int(settings["fetch_max_wait_ms"])
             self._busy.add(node)
             for source in sizes:

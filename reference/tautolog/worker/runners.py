@@ -8,6 +8,8 @@ from collections.abc import Awaitable, Callable, Collection
 from tautolog.worker.assigned import Assigned, Job
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.handler_task import HandlerTask
+from tautolog.worker.queues import queue_for
+from tautolog.worker.subscription import Subscription
 
 YIELD_AFTER = 16
 """After this number of jobs a task lets other tasks run, so that heartbeats are sent in time."""
@@ -22,12 +24,13 @@ class Runner(HandlerTask):
 
 
 class Runners:
-    """Runs at most `count` jobs at the same time. No job starts while `allowed` is not set."""
+    """Runs at most `count` jobs at the same time. No job starts while `allowed` is not set. `queues.py` decides their order."""
 
-    def __init__(self, count: int, allowed: asyncio.Event) -> None:
+    def __init__(self, count: int, allowed: asyncio.Event, subscriptions: Collection[Subscription] = ()) -> None:
         self.count = count
         self._allowed = allowed
-        self._queue: asyncio.Queue[Job] = asyncio.Queue()
+        self._ordered = queue_for(subscriptions, count)
+        self._queue = self._ordered or asyncio.Queue[Job]()
         self._runners: dict[asyncio.Task[None], Runner] = {}
         self._witness: asyncio.Task[object]
         self._busy_tasks = count
@@ -117,7 +120,7 @@ class Runners:
             raise WorkerError("a task of the worker was cancelled: a handler must not cancel it after its own end")
 
     async def _run_jobs(self, runner: Runner) -> None:
-        queue, allowed = self._queue, self._allowed
+        queue, ordered, allowed = self._queue, self._ordered, self._allowed
         done = 0
         while not runner.replaced:
             job = await self._next_job() if queue.empty() else queue.get_nowait()
@@ -136,6 +139,8 @@ class Runners:
             finally:
                 runner.job = None
                 partition.end()
+                if ordered is not None:
+                    ordered.ended(job)
             done += 1
             if not done % YIELD_AFTER:
                 await asyncio.sleep(0)

@@ -19,7 +19,7 @@ from tautolog import values
 from tautolog.core.errors import ErrorCode
 from tautolog.history.file import HistoryFile
 from tautolog.history.operations import Operations
-from tautolog.worker import kafka, settings, topics
+from tautolog.worker import kafka, pool, settings, topics
 from tautolog.worker.chain import composed
 from tautolog.worker.cluster import Cluster
 from tautolog.worker.counters import Counters
@@ -94,6 +94,8 @@ def check(options: Options) -> None:
             raise UsageError(
                 f"dead_letter={subscription.dead_letter!r}: this worker reads that topic, too; choose another"
             )
+        if subscription.processes and (problem := pool.conflict(subscription, options)):
+            raise UsageError(f"processes= of topic {subscription.topic} {problem}")
     if options.guarantee == "inbox" and options.store == "memory:":
         raise UsageError("guarantee='inbox' needs a store that takes effects: sqlite:///FILE or redis://HOST:PORT/N")
     if options.guarantee == "transactional" and any(one.id for one in options.subscriptions.values()):

@@ -22,7 +22,8 @@ from hashlib import blake2b
 from typing import Any
 from weakref import WeakValueDictionary
 
-from tautolog.worker.dead_letters import ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER, fingerprint
+from tautolog.worker import tracing
+from tautolog.worker.dead_letters import ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER, fingerprint, reason
 from tautolog.worker.delivering import Sender
 from tautolog.worker.errors import SendError
 from tautolog.worker.kafka import LEAVE_SECONDS
@@ -129,11 +130,16 @@ class _InLoop:
     def start(self, record: Record, seconds: float) -> Sent:
         def report(_: object) -> None:
             self.writing.discard(task)
+            if span:
+                if failure := asyncio.CancelledError() if task.cancelled() else task.exception():
+                    tracing.mark_failed(span, failure, reason(failure))
+                span.end()
             if task.cancelled():
                 log.error("a record for topic %s may be lost: the event loop ended before Kafka's answer", record.topic)
             elif (error := task.exception()) and not sent.awaited:
                 log.error("worker.send has failed, and nobody awaits it: %s", error)
 
+        span = tracing.begin_record("send", record.topic, record.fields)
         task = asyncio.ensure_future(self._write(record, seconds))
         sent = Sent(task)
         self.writing.add(task)
@@ -155,17 +161,19 @@ class Outgoing:
     """The records that one `Worker` sends. It connects with the first record, from any thread and any event loop.
 
     `new_sender` is called once in each event loop. `timeout` returns the seconds that a caller outside of handlers waits.
+    `group` is the group of the worker.
     """
 
     def __init__(self, new_sender: Callable[[], Sender], timeout: Callable[[], float]) -> None:
         self._new_sender = new_sender
         self._timeout = timeout
+        self.group = ""
         self._loops: dict[asyncio.AbstractEventLoop, _InLoop] = {}
 
     def send(self, record: Record) -> Sent:
         """Add the record to the current run. Outside of runs, begin to write it; without an event loop, wait for the answer."""
         outbox = CURRENT_RUN.get()
-        if outbox is not None and outbox.owner is self:
+        if outbox is not None and outbox.owner in (self, self.group):
             if not outbox.add(record):
                 raise SendError(OUTLIVED)
             return Sent()

@@ -35,6 +35,8 @@ class Subscription:
     id: Callable[[Message], object] | None = None
     decode: Callable[[bytes], object] | SchemaRegistry | None = None
     timeout: float | None = None
+    priority: int = 0
+    processes: int | None = None
     local_types: Mapping[str, Any] = attrs.Factory(dict)
     delayed: bool = False
     expires_after: float | None = None
@@ -64,6 +66,10 @@ class Subscription:
                 problem = "is async: give a plain function"
             if problem:
                 raise UsageError(f"id= of topic {self.topic} {problem}")
+        if not isinstance(self.priority, int):
+            raise UsageError(f"priority= of topic {self.topic} is a whole number")
+        if self.processes is not None and (type(self.processes) is not int or self.processes < 1):
+            raise UsageError(f"processes= of topic {self.topic} is a number from 1")
         is_function = self.decode is not None and not isinstance(self.decode, SchemaRegistry)
         if is_function and (problem := _problem(self.decode, "the bytes of a value")):
             raise UsageError(f"decode= of topic {self.topic} {problem}")

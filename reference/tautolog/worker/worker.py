@@ -101,6 +101,7 @@ class Worker:
             lambda: running.new_sender(options_of(self)),
             lambda: self.kafka.get("request_timeout_ms", DEFAULTS["request_timeout_ms"]) / 1000,
         )
+        self.outgoing.group = group
         self._stopping = Stopping()
 
     def on(
@@ -113,6 +114,8 @@ class Worker:
         id: Callable[[Message], object] | None = None,  # noqa: A002  # the message's field
         decode: Callable[[bytes], object] | SchemaRegistry | None = None,
         timeout: float | timedelta | None = None,
+        priority: int = 0,
+        processes: int | None = None,
         first_delay: float = 1.0,
         longest_delay: float = 60.0,
         delayed: bool = False,
@@ -135,6 +138,8 @@ class Worker:
                 is a dead letter at once. After `Retry` it waits, and loses no retry.
             timeout: Seconds or a `timedelta`, after which a run fails. A plain handler cannot be stopped, so its key waits for it.
                 `/health` fails if a run lasts 10 seconds longer, or 5 minutes without `timeout`. `math.inf` allows any time.
+            priority: Free handlers take the topic with the highest number first. Lower ones still get a tenth of the starts.
+            processes: Runs a plain handler in this number of processes, for work that needs the processor. `timeout` kills the process.
             first_delay: The delay before the first retry, in seconds.
             longest_delay: The maximum delay before a retry, in seconds.
             delayed: A message with the header `tautolog.deliver_at` waits until that time, and holds back no other message.
@@ -163,6 +168,8 @@ class Worker:
                 dead_letter=dead_letter or f"{topic}.dead",
                 batch=batch,
                 id=id,
+                priority=priority,
+                processes=processes,
                 delayed=delayed,
                 expires_after=age,
                 decode=decode,
