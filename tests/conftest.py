@@ -114,3 +114,14 @@ def serve_session(tmp_path_factory):
 def broker(serve_session):
     """One broker for many tests. Each test must use its own topics and groups."""
     return serve_session(settings={"group.initial.rebalance.delay.ms": "0"})
+
+
+@pytest.fixture(scope="session")
+def postgresql():
+    """A PostgreSQL server that tests share. A test works in a `schema()` of its own."""
+    from support import postgresql_server
+
+    if postgresql_server.find() is None:
+        pytest.skip(postgresql_server.MISSING)
+    with postgresql_server.PostgresqlServer() as server:
+        yield server

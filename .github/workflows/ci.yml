@@ -20,5 +20,5 @@ jobs:
         with:
           python-version: "3.11"
       - uses: mamba-org/setup-micromamba@v2
-      - run: sudo apt-get update -qq && sudo apt-get install -y -qq redis-server kcat
+      - run: sudo apt-get update -qq && sudo apt-get install -y -qq redis-server kcat postgresql
       - run: .ci/run

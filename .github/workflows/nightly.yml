@@ -29,7 +29,7 @@ jobs:
         with:
           distribution: temurin
           java-version: "17"
-      - run: sudo apt-get update -qq && sudo apt-get install -y -qq redis-server kcat
+      - run: sudo apt-get update -qq && sudo apt-get install -y -qq redis-server kcat postgresql pgbouncer
       - uses: mamba-org/setup-micromamba@v2
       - name: Install Valkey, because its tests are skipped without it
         run: |

@@ -14,6 +14,7 @@ EXTRAS = {
     "pamqp": "rabbitmq",
     "pydantic": "worker",
     "pydantic_core": "worker",
+    "psycopg": "postgresql",
     "pytest": "testing",
     "re2": "regex",
     "redis": "redis",

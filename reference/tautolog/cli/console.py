@@ -34,7 +34,11 @@ from tautolog.client.cluster import Cluster
     is_flag=True,
     help="Let the page send records, create topics, change their configs, reset groups and redrive dead letters.",
 )
-@click.option("--store", metavar="URL", help="Show the workers of this store: sqlite:///FILE or redis://HOST:PORT/N.")
+@click.option(
+    "--store",
+    metavar="URL",
+    help="Show the workers of this store: sqlite:///FILE, postgresql://USER@HOST/DATABASE or redis://HOST:PORT/N.",
+)
 @click.option("--of-serve", type=click.Choice(FORMATS), hidden=True, help="Log in this format, and end with the input.")
 @registry_option
 @metrics_option

@@ -36,7 +36,8 @@ _OPTIONS = (
     click.option(
         "--store",
         metavar="URL",
-        help="sqlite:///FILE, redis://HOST:PORT/N or memory:.  [default: setting of the worker, or SQLite in this folder]",
+        help="sqlite:///FILE, postgresql://USER@HOST/DATABASE, redis://HOST:PORT/N or memory:.  "
+        "[default: setting of the worker, or SQLite in this folder]",
     ),
     click.option(
         "--scale", metavar="N|MIN..MAX", help="Number of processes, or a range that follows the load.  [default: 1]"

@@ -97,7 +97,9 @@ def check(options: Options) -> None:
         if subscription.processes and (problem := pool.conflict(subscription, options)):
             raise UsageError(f"processes= of topic {subscription.topic} {problem}")
     if options.guarantee == "inbox" and options.store == "memory:":
-        raise UsageError("guarantee='inbox' needs a store that takes effects: sqlite:///FILE or redis://HOST:PORT/N")
+        raise UsageError(
+            "guarantee='inbox' needs a store that takes effects: sqlite:///FILE, postgresql://... or redis://..."
+        )
     if options.guarantee == "transactional" and any(one.id for one in options.subscriptions.values()):
         raise UsageError("guarantee='transactional' recognises messages by their offset only: remove id=")
     _check_connection(options)

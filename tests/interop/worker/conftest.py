@@ -1,4 +1,4 @@
-"""Fixtures with every store: `memory:`, SQLite in a file, and real servers of Redis and Valkey."""
+"""Fixtures with every store: `memory:`, SQLite in a file, and real servers of PostgreSQL, Redis and Valkey."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from support import redis_server as server
 from support import redis_setups
 from tautolog.experiments.systems.kafka import ApacheKafka
 from tautolog.worker.store.memory import MemoryStore
+from tautolog.worker.store.postgresql import PostgresqlStore
 from tautolog.worker.store.redis import RedisStore
 from tautolog.worker.store.sqlite import SqliteStore
 
@@ -29,16 +30,19 @@ class Clock:
 class Stores:
     """Stores of one kind with shared data, as for the workers of one group."""
 
-    def __init__(self, kind, folder, redis):
+    def __init__(self, kind, folder, redis, schema=None):
         self.kind = kind
         self.clock = Clock()
         self.path = str(folder / "state.db")
         self.memory = MemoryStore("group", self.clock)
         self.redis = redis
+        self.schema = schema
 
     def another(self, group="group"):
         if self.kind == "sqlite":
             return SqliteStore(group, self.path, self.clock)
+        if self.schema:
+            return PostgresqlStore(group, self.schema.url)
         if self.redis:
             return RedisStore(group, self.redis.url)
         return self.memory if group == "group" else MemoryStore(group, self.clock)
@@ -46,7 +50,10 @@ class Stores:
     def after(self, seconds):
         """Move the clock."""
         self.clock.now += seconds
-        if self.redis:  # it has a clock of its own: shorten what is left
+        # A server has a clock of its own: shorten what is left.
+        for table in ("leases", "ids", "workers") if self.schema else ():
+            self.schema.ask(f"UPDATE tautolog_{table} SET expires = expires - make_interval(secs => %s)", seconds)
+        if self.redis:
             with self.redis.primary.client() as client:
                 for key in client.scan_iter():
                     left = client.pttl(key)
@@ -87,12 +94,14 @@ def setups(tmp_path_factory):
 
 @pytest.fixture(
     params=[
-        *("memory", "sqlite", "redis", "redis-sentinel", "redis-cluster", "valkey"),
+        *("memory", "sqlite", "postgresql", "redis", "redis-sentinel", "redis-cluster", "valkey"),
         *(pytest.param(kind, marks=pytest.mark.nightly) for kind in ("valkey-sentinel", "valkey-cluster")),
     ]
 )
 def stores(request, tmp_path, setups):
     kind = request.param
+    if kind == "postgresql":
+        return Stores(kind, tmp_path, None, request.getfixturevalue("postgresql").schema())
     return Stores(kind, tmp_path, None if kind in {"memory", "sqlite"} else setups(kind))
 
 

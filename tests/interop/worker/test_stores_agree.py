@@ -118,7 +118,7 @@ numbers = iter(range(10**9))
 @pytest.mark.parametrize(
     "stores",
     [
-        *("memory", "sqlite", "redis"),
+        *("memory", "sqlite", "postgresql", "redis"),
         *(pytest.param(kind, marks=pytest.mark.nightly) for kind in ("redis-sentinel", "redis-cluster", "valkey")),
         *(pytest.param(kind, marks=pytest.mark.nightly) for kind in ("valkey-sentinel", "valkey-cluster")),
     ],

@@ -47,7 +47,7 @@ def refused(tmp_path, monkeypatch):
         ("app:empty", ("--scale", "2"), "worker shop has no handler"),
         ("app:worker", ("--scale", "5..1"), "MAX not below MIN"),
         ("app:worker", ("--scale", "many"), "is not a number of workers or MIN..MAX"),
-        ("app:worker", ("--scale", "2", "--store", "memory:"), "several workers need sqlite:///FILE or redis://"),
+        ("app:worker", ("--scale", "2", "--store", "memory:"), "several workers need sqlite:///FILE, postgresql://"),
         ("app:worker", ("--store", "memory:", "--status"), "--status needs a worker with another store"),
         ("app:worker", ("--store", "postgres://me:secret@db"), "unknown store 'postgres://db'"),
         (

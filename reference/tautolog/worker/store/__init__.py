@@ -52,20 +52,24 @@ def open_store(url: str, group: str) -> Store:
 
     >>> open_store("memory:", "orders").group
     'orders'
-    >>> open_store("postgres://db", "orders")  # doctest: +ELLIPSIS
+    >>> open_store("mysql://db", "orders")  # doctest: +ELLIPSIS
     Traceback (most recent call last):
         ...
-    tautolog.worker.store.base.StoreError: unknown store 'postgres://db': give memory:, sqlite:///PATH or redis://...
+    tautolog.worker.store.base.StoreError: unknown store 'mysql://db': give memory:, sqlite:///PATH, postgresql://...
     """
     if url == "memory:":
         return MemoryStore(group)
     if url.startswith("sqlite:///") and url != "sqlite:///":
         return SqliteStore(group, values.path(url.removeprefix("sqlite:///")))
+    if url.startswith(("postgresql://", "postgres://")):
+        from tautolog.worker.store.postgresql import PostgresqlStore  # noqa: PLC0415  # others need no psycopg
+
+        return PostgresqlStore(group, url)
     if re.match(r"rediss?(\+sentinel|\+cluster)?://", url):
         from tautolog.worker.store.redis import RedisStore  # noqa: PLC0415  # others need no Redis client
 
         return RedisStore(group, url)
     raise StoreError(
-        f"unknown store {without_login(url)!r}: give memory:, sqlite:///PATH or redis://HOST:PORT/DB "
-        "(also redis+sentinel:// and redis+cluster://)"
+        f"unknown store {without_login(url)!r}: give memory:, sqlite:///PATH, postgresql://USER@HOST/DATABASE "
+        "or redis://HOST:PORT/DB (also redis+sentinel:// and redis+cluster://)"
     )

@@ -1,0 +1,496 @@
+"""`postgresql://user@host/database`: a store in PostgreSQL, for workers on any number of machines.
+
+The names of its tables and functions begin with `tautolog_` (`postgresql.sql`), so the database may also have your own tables. With
+the guarantee `inbox`, each run of a handler has a connection and a transaction of its own. The store adds the finished offsets to it,
+and checks the leases in the same statement. Transactions of one partition do not wait for each other.
+"""
+# ruff: noqa: S608  # a text with several statements takes no parameters: each value is a number, or comes from `_literal`
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import math
+import re
+import secrets
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping
+from functools import partial
+from hashlib import blake2b
+from pathlib import Path
+from typing import Any
+
+import psycopg
+from attrs import Factory, asdict, define
+from psycopg import pq
+from psycopg.pq.abc import PGresult
+
+from tautolog.worker.store.base import (
+    KEEP_IDS_SECONDS,
+    REVOKED,
+    DeadLetter,
+    Known,
+    LeaseLost,
+    Note,
+    Partition,
+    Progress,
+    RolledBack,
+    Store,
+    StoreError,
+    StoreUnavailable,
+    WorkerStatus,
+    hash_of,
+    union,
+    without_login,
+)
+from tautolog.worker.store.postgresql_connection import ENDED, Run
+from tautolog.worker.store.postgresql_pool import Link, Pool, conninfo_of, described
+
+log = logging.getLogger("tautolog.worker")
+
+SCHEMA = Path(__file__).with_name("postgresql.sql")
+VERSION = 1
+"""The result of `tautolog_version()` in `SCHEMA`."""
+OLDEST_SERVER = 14
+OWN_CONNECTIONS = 3
+"""The most connections for the store's own calls. Handlers have others, so these calls never wait for a handler."""
+ANSWER_SECONDS = 10.0
+COMMIT_SECONDS = 60.0
+"""A commit gets more time, because it runs the deferred triggers of the handler."""
+RETRY_SECONDS = 0.5
+CLEAN_SECONDS, CLEAN_IDS = 60.0, 10_000
+"""How often expired rows are deleted, and how many ids at once."""
+LONGEST_NAME = 400
+"""A longer name is stored as a hash, because an entry of an index has at most 2,704 bytes."""
+
+LEASE_LOST, WRITES_LOST, READ_ONLY, NO_CURSOR = "TL001", "TL002", "25006", "34000"
+PASSING = ("08", "40", "53", "57P", "58", READ_ONLY)
+"""The SQLSTATEs that say nothing about the statement: connection, deadlock or serialisation, resources, shutdown, disk, standby."""
+TIMED_OUT = ("55P03", "57014")
+REFUSED_LOGIN = re.compile(
+    r"authentication failed|no password supplied|does not exist|pg_hba\.conf|permission denied|invalid .* value"
+)
+"""libpq gives no SQLSTATE for a refused connection. With another language, the worker ends after its timeout with the same text."""
+
+
+@define
+class Committed:
+    """The offsets of a partition that the database must have, and the number of opened connections when this was last checked."""
+
+    opened: int
+    finished: list[range] = Factory(list)
+
+
+class PostgresqlStore(Store):
+    """A store in the primary server of a PostgreSQL database."""
+
+    def __init__(self, group: str, url: str) -> None:
+        super().__init__(group)
+        self._name = f"the store {without_login(url)}"
+        self._conninfo = conninfo_of(url)
+        self._group = _literal(_stored(group))
+        self._schema = ""
+        self._own: Pool
+        self._handlers: Pool
+        self._committed: dict[str, Committed] = {}
+        self._ending: set[asyncio.Task[None]] = set()
+        self._next_cleaning = 0.0
+
+    async def open(self) -> None:
+        """Connect, and create the tables unless a schema of the `search_path` has them."""
+        self._own = Pool(self._conninfo, self._name, OWN_CONNECTIONS)
+        self._handlers = Pool(self._conninfo, self._name, math.inf)  # the worker limits the number of runs
+        try:
+            await self._find_tables()
+        except BaseException as error:
+            await self.close()
+            if isinstance(error, StoreUnavailable) and REFUSED_LOGIN.search(reason := str(error.__cause__)):
+                raise StoreError(f"{self._name} refused the login of the worker: {' '.join(reason.split())}") from None
+            raise
+
+    async def close(self) -> None:
+        """Close the connections."""
+        try:
+            if self._ending:
+                await asyncio.wait(self._ending, timeout=RETRY_SECONDS)
+        finally:
+            for task in self._ending:
+                task.cancel()
+            self._own.close()
+            self._handlers.close()
+
+    async def load(self, partitions: Collection[Partition]) -> dict[Partition, Known]:
+        """Read both tables in one statement, because a save moves offsets from one to the other."""
+        wanted = list(partitions)
+        topics, numbers = _texts(one.topic_id for one in wanted), _numbers(one.number for one in wanted)
+        rows = await self._rows(f"""
+            SELECT coalesce(finished, '{{}}') + coalesce((
+                SELECT range_agg(int8range(start, stop)) FROM {self._schema}.tautolog_commits
+                WHERE grp = {self._group} AND topic_id = wanted.topic_id AND number = wanted.number
+            ), '{{}}'), unfinished, open
+            FROM unnest({topics}::text[], {numbers}::integer[]) WITH ORDINALITY AS wanted (topic_id, number, place)
+            LEFT JOIN {self._schema}.tautolog_partitions AS known
+                ON grp = {self._group} AND known.topic_id = wanted.topic_id AND known.number = wanted.number
+            ORDER BY place
+        """)
+        return {partition: _known(*row) for partition, row in zip(wanted, rows, strict=True)}
+
+    async def forget(self, partition: Partition) -> None:
+        """Delete the rows of the partition."""
+        self._committed.pop(str(partition), None)
+        where = f"grp = {self._group} AND topic_id = {_literal(_stored(partition.topic_id))} AND number = {partition.number:d}"
+        tables = "tautolog_partitions", "tautolog_commits"
+        await self._rows(";".join(f"DELETE FROM {self._schema}.{table} WHERE {where}" for table in tables))
+
+    async def seen(self, ids: Collection[str]) -> set[str]:
+        """Look up the hashes of the ids."""
+        if not ids:
+            return set()
+        hashes = {_hash(one): one for one in ids}
+        where = f"grp = {self._group} AND hash = ANY ({_numbers(hashes)}) AND expires > now()"
+        return {
+            hashes[int(one)]
+            for (one,) in await self._rows(f"SELECT hash FROM {self._schema}.tautolog_ids WHERE {where}")
+        }
+
+    async def save(self, progress: Progress, held: Mapping[str, int] | None = None) -> None:
+        """Check the leases and save the progress in one transaction.
+
+        Also raises `LeaseLost` if the database has lost transactions of this worker, as a standby may that became the primary. Then
+        the worker opens the partition again, and continues at what the database has.
+        """
+        await self._rows(self._saving(progress, held or {}))
+        for partition, finished in progress.finished.items():
+            if committed := self._committed.get(str(partition)):
+                committed.finished = union(committed.finished, finished)
+        for partition in progress.reopened:
+            self._committed.pop(str(partition), None)
+        if (now := asyncio.get_running_loop().time()) >= self._next_cleaning:
+            self._next_cleaning = now + CLEAN_SECONDS
+            with contextlib.suppress(StoreUnavailable):
+                ((deleted,),) = await self._rows(self._call("clean", self._group, str(CLEAN_IDS)))
+                if int(deleted) == CLEAN_IDS:
+                    self._next_cleaning = now
+
+    @contextlib.asynccontextmanager
+    async def transaction(self, progress: Progress, held: Mapping[str, int]) -> AsyncIterator[Run]:
+        """Run a transaction on a connection of its own. It is durable when the block has ended.
+
+        Raises `RolledBack` after a deadlock, a serialisation failure or a broken connection, whatever the block has made of it.
+        """
+        ticket = secrets.randbits(63)
+        begin = [
+            self._call("begin", self._leases(held), _texts(map(str, progress.finished)), str(ticket)),
+            f"DECLARE tautolog CURSOR WITH HOLD FOR SELECT {self._schema}.tautolog_refuse_commit()",
+        ]
+        link, _ = await self._ask(self._handlers, ";".join(["BEGIN", *begin]))
+        run = Run(link, begin, partial(self._abandon, ticket))
+        try:
+            await self._check_committed(progress, held)
+            try:
+                yield run
+            except Exception as error:
+                run.seal()
+                if not run.revoked and not run.busy and run.error and (link.broken or _is_passing(run.error)):
+                    raise RolledBack(run.error) from error
+                raise
+            run.seal()
+            _check_end(run)
+            try:
+                await link.ask(self._committing(progress, held), COMMIT_SECONDS)
+            except psycopg.Error as error:
+                if not link.broken:
+                    raise self._refusal_of_commit(error) from None
+                if not await self._was_committed(ticket, progress):
+                    raise RolledBack(error) from None
+            for partition, finished in progress.finished.items():
+                if committed := self._committed.get(str(partition)):
+                    committed.finished = union(committed.finished, finished)
+        except Exception:
+            run.seal()
+            if not run.revoked and not run.busy:
+                with contextlib.suppress(psycopg.Error):
+                    await link.ask("ROLLBACK", ANSWER_SECONDS)
+            raise
+        finally:
+            run.seal()
+            if run.revoked or run.busy:
+                run.revoke()
+            else:
+                run.revoked = True  # a late `revoke` must not close the connection of another run
+                self._handlers.give_back(link)
+
+    async def lease(self, names: Iterable[str], owner: str, seconds: float, *, force: bool = False) -> dict[str, int]:
+        """Take or renew leases. Also end the open transactions of an earlier owner."""
+        names = sorted(set(names))  # all workers lock the rows in the same order
+        if not names:
+            return {}
+        arguments = self._group, _texts(names), _literal(_stored(owner)), repr(float(seconds)), str(force)
+        rows = await self._rows(self._call("lease", *arguments))
+        if force:  # the worker opens these partitions, and reads what the database has
+            self._committed |= {name: Committed(self._handlers.opened) for name in names}
+        return {name: int(token) for name, (token,) in zip(names, rows, strict=True) if token}
+
+    async def release(self, held: Mapping[str, int]) -> None:
+        """Delete the rows of the leases. If a crash undoes this, they expire."""
+        where = f"grp = {self._group} AND token = ANY ({_numbers(held.values())})"
+        await self._rows(
+            f"SET LOCAL synchronous_commit = off; DELETE FROM {self._schema}.tautolog_leases WHERE {where}"
+        )
+        for name in held:
+            self._committed.pop(name, None)
+
+    async def report(self, status: WorkerStatus, seconds: float = 10.0) -> None:
+        """Replace the row of this worker. A worker calls this regularly, so it also closes idle connections."""
+        self._own.shrink()
+        self._handlers.shrink()
+        worker, text = _literal(_stored(status.worker)), _literal(json.dumps(asdict(status)))
+        await self._rows(f"""
+            SET LOCAL synchronous_commit = off;
+            INSERT INTO {self._schema}.tautolog_workers
+            VALUES ({self._group}, {worker}, now() + make_interval(secs => {float(seconds)!r}), {text})
+            ON CONFLICT (grp, worker) DO UPDATE SET expires = excluded.expires, status = excluded.status
+        """)
+
+    async def workers(self) -> list[WorkerStatus]:
+        """Return the reports that have not expired."""
+        select = f"SELECT status FROM {self._schema}.tautolog_workers WHERE grp = {self._group} AND expires > now()"
+        reports = [WorkerStatus(**json.loads(status)) for (status,) in await self._rows(select)]
+        return sorted(reports, key=lambda report: report.worker)
+
+    async def _find_tables(self) -> None:
+        find = """
+            SELECT current_setting('server_version_num'),
+                (SELECT pronamespace::regnamespace FROM pg_proc WHERE oid = to_regprocedure('tautolog_version()'))
+        """
+        ((server, schema),) = await self._rows(find)
+        if (major := int(server) // 10_000) < OLDEST_SERVER:
+            raise StoreError(f"{self._name} is PostgreSQL {major}: the worker needs {OLDEST_SERVER} or newer")
+        if not schema:
+            reason: BaseException | None = None
+            try:
+                await self._rows(SCHEMA.read_text(encoding="utf-8"))
+            except StoreUnavailable:
+                raise
+            except StoreError as error:  # perhaps another worker was faster
+                reason = error.__cause__
+            ((_, schema),) = await self._rows(find)
+            if not schema:
+                raise StoreError(
+                    f"{self._name} has no tables for workers, and cannot create them ({reason and described(reason)}): "
+                    f"let an administrator run {SCHEMA}"
+                )
+        self._schema = schema
+        ((version,),) = await self._rows(self._call("version"))
+        if int(version) != VERSION:
+            raise StoreError(
+                f"{self._name} has tables of version {version}, and this worker knows {VERSION}: upgrade Tautolog"
+            )
+
+    async def _rows(self, statements: str) -> list[list[str]]:
+        """Run statements in one transaction, and return the rows of the last one. NULL is the empty text."""
+        link, result = await self._ask(self._own, f"SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {statements}")
+        self._own.give_back(link)
+        columns = range(result.nfields)
+        return [
+            [(result.get_value(row, column) or b"").decode() for column in columns] for row in range(result.ntuples)
+        ]
+
+    async def _ask(self, pool: Pool, statements: str) -> tuple[Link, PGresult]:
+        """Take a connection, and send statements that may be repeated. The caller gives the connection back."""
+        while True:
+            try:
+                link = await pool.take()
+            except psycopg.Error as error:
+                raise self._unavailable(error) from error
+            try:
+                return link, await link.ask(statements, ANSWER_SECONDS)
+            except psycopg.Error as error:
+                broken = link.broken
+                if error.sqlstate == READ_ONLY:  # a new connection may reach the new primary
+                    link.close()
+                pool.give_back(link)
+                if broken and link.last_used is not None and not isinstance(error, psycopg.errors.ConnectionTimeout):
+                    continue  # it has broken while it was idle, and the server may be fine
+                if broken or _is_passing(error) or error.sqlstate in TIMED_OUT:
+                    raise self._unavailable(error) from error
+                raise self._lost(error) or StoreError(f"{self._name} refused a call: {described(error)}") from error
+            except BaseException:
+                pool.give_back(link)
+                raise
+
+    def _unavailable(self, error: psycopg.Error) -> StoreUnavailable:
+        return StoreUnavailable(f"{self._name} cannot be used now: {described(error)}")
+
+    def _lost(self, error: psycopg.Error) -> LeaseLost | None:
+        if error.sqlstate == WRITES_LOST:
+            log.warning("%s: %s; their messages are processed again", self._name, described(error))
+        return LeaseLost(described(error)) if error.sqlstate in {LEASE_LOST, WRITES_LOST} else None
+
+    def _refusal_of_commit(self, error: psycopg.Error) -> Exception:
+        if _is_passing(error) or error.sqlstate in TIMED_OUT:
+            return RolledBack(error)
+        return self._lost(error) or (StoreError(ENDED) if error.sqlstate == NO_CURSOR else error)
+
+    async def _check_committed(self, progress: Progress, held: Mapping[str, int]) -> None:
+        """A new connection may lead to another primary. It must have the earlier effects of a key before the next one is written."""
+        opened = self._handlers.opened
+        for partition in progress.finished:
+            if (committed := self._committed.get(str(partition))) and committed.opened != opened:
+                if committed.finished:
+                    await self._rows(self._saving(Progress({partition: []}), held))
+                committed.opened = opened
+
+    async def _was_committed(self, ticket: int, progress: Progress) -> bool:
+        """Find out the result of a commit that got no answer. The server may still receive it, so its session is ended first."""
+        while True:
+            try:
+                await self._rows(self._call("end", str(ticket)))
+                known = await self.load(progress.finished)
+            except (
+                StoreError
+            ):  # whatever the reason: without the result, the message can neither run again nor be finished
+                await asyncio.sleep(RETRY_SECONDS)
+            else:
+                return all(
+                    union(known[one].finished, new) == known[one].finished for one, new in progress.finished.items()
+                )
+
+    def _abandon(self, ticket: int, run: Run) -> None:
+        """Close the connection of a run. The server notices this only after a running statement, so that needs `tautolog_end`."""
+
+        async def end() -> None:
+            with contextlib.suppress(StoreError):
+                await self._rows(self._call("end", str(ticket)))
+
+        busy = run.busy
+        run.abandon()
+        with contextlib.suppress(RuntimeError):  # the event loop is gone
+            self._handlers.give_back(None)
+            if busy:
+                task = asyncio.get_running_loop().create_task(end())
+                self._ending.add(task)
+                task.add_done_callback(self._ending.discard)
+
+    # These methods return SQL.
+
+    def _call(self, function: str, *arguments: str) -> str:
+        return f"SELECT {self._schema}.tautolog_{function}({','.join(arguments)})"
+
+    def _leases(self, held: Mapping[str, int]) -> str:
+        return f"{self._group},{_texts(held)},{_numbers(held.values())}"
+
+    def _adding_ids(self, ids: Collection[str]) -> str:
+        return self._call("add_ids", self._group, _numbers(map(_hash, ids)), str(KEEP_IDS_SECONDS)) if ids else ""
+
+    def _saving(self, progress: Progress, held: Mapping[str, int]) -> str:
+        changes = []
+        for partition in progress.partitions():
+            committed = self._committed.get(str(partition)) if str(partition) in held else None
+            changes.append(_change(progress, partition, committed.finished if committed else []))
+        return (
+            f"{self._call('save', self._leases(held), _literal(json.dumps(changes)))};{self._adding_ids(progress.ids)}"
+        )
+
+    def _committing(self, progress: Progress, held: Mapping[str, int]) -> str:
+        """Deferred triggers run first, because they may wait for other transactions, and a new owner waits for the rest."""
+        if len(progress.finished) == 1 and progress == Progress(progress.finished, progress.ids):
+            (((topic_id, number), finished),) = progress.finished.items()
+            place = f"{_literal(_stored(topic_id))},{number:d},'{_ranges(finished)}'"
+            adding = f"{self._call('finish', self._leases(held), place)};{self._adding_ids(progress.ids)}"
+        else:
+            adding = self._saving(progress, held)
+        return f"CLOSE tautolog;SET CONSTRAINTS ALL IMMEDIATE;RESET ROLE;{adding};COMMIT"
+
+
+def _check_end(run: Run) -> None:
+    """Raise an exception if the transaction of a handler that has returned cannot be committed."""
+    if run.revoked:
+        raise LeaseLost(REVOKED)
+    if run.busy:
+        raise StoreError("the handler has returned before the end of one of its statements")
+    status, error = run.link.pgconn.transaction_status, run.error
+    if status == pq.TransactionStatus.INTRANS:
+        return
+    if run.link.broken or (error and _is_passing(error)):
+        raise RolledBack(error or psycopg.OperationalError("the connection is closed"))
+    if status == pq.TransactionStatus.IDLE:
+        raise StoreError(ENDED)
+    if error and error.sqlstate == LEASE_LOST:
+        raise LeaseLost(described(error))
+    raise StoreError(
+        "the handler has caught an error of PostgreSQL, which has aborted the transaction; "
+        f"put the statement into a `transaction()` block: {error and described(error)}"
+    )
+
+
+def _is_passing(error: psycopg.Error) -> bool:
+    return (error.sqlstate or "").startswith(PASSING)
+
+
+def _stored(name: str) -> str:
+    r"""A name as every database can store it: short, in ASCII, and without NUL. Different names stay different.
+
+    >>> print(_stored("Zoë\0"))
+    Zo\u00eb\u0000
+    """
+    text = json.dumps(name)[1:-1]
+    return text if len(text) <= LONGEST_NAME else f'"{blake2b(text.encode(), digest_size=16).hexdigest()}'
+
+
+def _literal(text: str) -> str:
+    """ASCII text in SQL. It does not depend on the settings of the session."""
+    return "E'" + text.replace("\\", "\\\\").replace("'", "''") + "'"
+
+
+def _texts(names: Iterable[str]) -> str:
+    return f"ARRAY[{','.join(_literal(_stored(name)) for name in names)}]::text[]"
+
+
+def _numbers(numbers: Iterable[int]) -> str:
+    return "'{" + ",".join(f"{number:d}" for number in numbers) + "}'"
+
+
+def _ranges(ranges: Iterable[range]) -> str:
+    return "{" + ",".join(f"[{one.start},{one.stop})" for one in ranges if one) + "}"
+
+
+def _hash(one: str) -> int:
+    return hash_of(one) - (1 << 63)
+
+
+def _change(progress: Progress, partition: Partition, expected: list[range]) -> dict[str, Any]:
+    """An entry for `tautolog_save`. Dead letters and notes are JSON in a text, because `jsonb` refuses NUL and infinity."""
+    unfinished: dict[str, object] = {
+        f"attempts:{at}": runs for at, runs in progress.attempts.get(partition, {}).items()
+    }
+    for offset, letter in progress.dead.get(partition, {}).items():
+        unfinished[f"dead:{offset}"] = json.dumps(letter)
+    for offset, note in progress.notes.get(partition, {}).items():
+        unfinished[f"notes:{offset}"] = json.dumps(note) if any(note) else None
+    return {
+        "topic_id": _stored(partition.topic_id),
+        "number": partition.number,
+        "finished": _ranges(progress.finished.get(partition, ())),
+        "reopened": _ranges(range(offset, offset + 1) for offset in progress.reopened.get(partition, ())),
+        "expected": _ranges(expected),
+        "unfinished": unfinished,
+        "open": progress.open.get(partition),
+    }
+
+
+def _known(finished: str, unfinished: str, is_open: str) -> Known:
+    ranges = [range(int(start), int(stop)) for start, stop in re.findall(r"(-?\d+),(-?\d+)", finished)]
+    known = Known(ranges, open=is_open == "t")
+    for key, value in json.loads(unfinished or "{}").items():
+        kind, _, text = key.partition(":")
+        if known.is_finished(offset := int(text)):
+            continue
+        if kind == "attempts":
+            known.attempts[offset] = value
+        elif kind == "dead":
+            known.dead[offset] = DeadLetter(*json.loads(value))
+        else:
+            known.notes[offset] = Note(*json.loads(value))
+    return known

@@ -1,0 +1,243 @@
+-- The tables and functions of Tautolog's workers, for PostgreSQL 14 and newer. They go into the first schema of the search_path.
+-- The first worker runs this file. If its user may not create them: psql --single-transaction --file postgresql.sql
+--
+-- Each call of a worker is one statement, so a worker that stands still holds no lock of the store.
+
+SELECT pg_advisory_xact_lock(hashtextextended('tautolog schema', 0));
+
+CREATE FUNCTION tautolog_version() RETURNS integer LANGUAGE sql AS 'SELECT 1';
+
+-- `unfinished` has the keys attempts:OFFSET, dead:OFFSET and notes:OFFSET.
+CREATE TABLE tautolog_partitions (
+    grp text, topic_id text, number integer,
+    finished int8multirange NOT NULL DEFAULT '{}', unfinished jsonb NOT NULL DEFAULT '{}', open boolean NOT NULL DEFAULT false,
+    PRIMARY KEY (grp, topic_id, number)
+);
+
+-- The offsets that transactions of handlers have finished. Each adds a row of its own, so that none waits for another. The next
+-- save moves them to tautolog_partitions. VACUUM must not shorten the table, because it would lock it for that.
+CREATE TABLE tautolog_commits (
+    grp text, topic_id text, number integer, start bigint, stop bigint NOT NULL,
+    PRIMARY KEY (grp, topic_id, number, start)
+) WITH (vacuum_truncate = false);
+
+CREATE TABLE tautolog_ids (grp text, hash bigint, expires timestamptz NOT NULL, PRIMARY KEY (grp, hash));
+CREATE INDEX ON tautolog_ids (grp, expires);
+
+-- `token` is a key, so FOR KEY SHARE stops a new owner, but no renewal.
+CREATE TABLE tautolog_leases (
+    grp text, name text, owner text NOT NULL, expires timestamptz NOT NULL, token bigint GENERATED ALWAYS AS IDENTITY UNIQUE,
+    PRIMARY KEY (grp, name)
+) WITH (vacuum_truncate = false);
+
+CREATE TABLE tautolog_workers (
+    grp text, worker text, expires timestamptz NOT NULL, status text NOT NULL, PRIMARY KEY (grp, worker)
+);
+
+-- The key of an advisory lock. The name '' stands for the whole group.
+CREATE FUNCTION tautolog_key(_grp text, _name text) RETURNS bigint LANGUAGE sql STABLE AS $$
+    SELECT hashtextextended('tautolog ' || current_schema()::text || ' ' || _grp || ' ' || _name, 0)
+$$;
+
+CREATE FUNCTION tautolog_check(_grp text, _names text[], _tokens bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    FOR place IN 1 .. cardinality(_names) LOOP
+        IF NOT EXISTS (SELECT FROM tautolog_leases WHERE grp = _grp AND name = _names[place] AND token = _tokens[place]) THEN
+            RAISE 'the lease on % is held by another worker', _names[place] USING ERRCODE = 'TL001';
+        END IF;
+    END LOOP;
+END $$;
+
+-- Checks the leases, and keeps them from changing their owner until the commit. The lock is an advisory one, because many
+-- transactions that share the lock of one row use up multixact ids. Only a transaction with an old snapshot needs that lock.
+CREATE FUNCTION tautolog_fence(_grp text, _names text[], _tokens bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM pg_advisory_xact_lock_shared(tautolog_key(_grp, ''));
+    IF current_setting('transaction_isolation') <> 'read committed' THEN
+        PERFORM FROM tautolog_leases WHERE grp = _grp AND name = ANY (_names) ORDER BY name FOR KEY SHARE;
+    END IF;
+    PERFORM tautolog_check(_grp, _names, _tokens);
+END $$;
+
+-- Ends the sessions whose transactions hold one of these advisory locks, as far as this user may.
+CREATE FUNCTION tautolog_terminate(_keys bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    holder integer;
+BEGIN
+    FOR holder IN
+        SELECT DISTINCT pid FROM pg_locks
+        WHERE locktype = 'advisory' AND granted AND objsubid = 1 AND pid <> pg_backend_pid()
+            AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+            AND (classid::bigint << 32 | objid::bigint) = ANY (_keys)
+    LOOP
+        BEGIN
+            PERFORM pg_terminate_backend(holder);
+        EXCEPTION WHEN insufficient_privilege THEN
+            NULL;
+        END;
+    END LOOP;
+END $$;
+
+-- Begins the transaction of a handler. Nobody waits for its locks: they only let others find it, by its ticket or its partition.
+CREATE FUNCTION tautolog_begin(_grp text, _names text[], _tokens bigint[], _partitions text[], _ticket bigint)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF current_setting('transaction_read_only')::boolean THEN
+        RAISE read_only_sql_transaction USING MESSAGE = 'the database is read-only';
+    END IF;
+    PERFORM pg_advisory_xact_lock(_ticket), pg_advisory_xact_lock_shared(tautolog_key(_grp, _partitions[1]));
+    FOR place IN 2 .. cardinality(_partitions) LOOP
+        PERFORM pg_advisory_xact_lock_shared(tautolog_key(_grp, _partitions[place]));
+    END LOOP;
+    PERFORM tautolog_check(_grp, _names, _tokens);
+END $$;
+
+-- The query of a cursor WITH HOLD, which PostgreSQL runs at COMMIT. The worker closes the cursor before its own COMMIT.
+CREATE FUNCTION tautolog_refuse_commit() RETURNS integer LANGUAGE plpgsql AS $$
+BEGIN
+    RAISE invalid_transaction_termination
+        USING MESSAGE = 'a handler cannot send COMMIT: the worker commits when the handler has returned';
+END $$;
+
+-- Returns when the transaction with this ticket has ended, so that it cannot commit later.
+CREATE FUNCTION tautolog_end(_ticket bigint) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM tautolog_terminate(ARRAY[_ticket]);
+    PERFORM pg_advisory_xact_lock(_ticket);
+END $$;
+
+CREATE FUNCTION tautolog_add_ids(_grp text, _ids bigint[], _seconds float8) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO tautolog_ids
+    SELECT DISTINCT _grp, id, clock + make_interval(secs => _seconds) FROM unnest(_ids) id, clock_timestamp() clock ORDER BY id
+    ON CONFLICT (grp, hash) DO UPDATE SET expires = excluded.expires;
+END $$;
+
+-- Adds the finished offsets to the transaction of a handler.
+CREATE FUNCTION tautolog_finish(
+    _grp text, _names text[], _tokens bigint[], _topic_id text, _number integer, _finished int8multirange
+) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM tautolog_fence(_grp, _names, _tokens);
+    INSERT INTO tautolog_commits AS old
+    SELECT _grp, _topic_id, _number, lower(offsets), upper(offsets) FROM unnest(_finished) offsets
+    ON CONFLICT (grp, topic_id, number, start) DO UPDATE SET stop = greatest(old.stop, excluded.stop);
+END $$;
+
+-- Merges changes into the rows of partitions. `expected` has the offsets whose commit the worker has seen.
+CREATE FUNCTION tautolog_save(_grp text, _names text[], _tokens bigint[], _changes jsonb) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    change record;
+    known tautolog_partitions;
+    offsets int8range;
+    stored int8multirange;
+    merged int8multirange;
+BEGIN
+    PERFORM tautolog_fence(_grp, _names, _tokens);
+    FOR change IN
+        SELECT * FROM jsonb_to_recordset(_changes) AS (
+            topic_id text, number integer, finished int8multirange, reopened int8multirange, expected int8multirange,
+            unfinished jsonb, open boolean
+        ) ORDER BY topic_id, number
+    LOOP
+        SELECT * INTO known FROM tautolog_partitions
+        WHERE grp = _grp AND topic_id = change.topic_id AND number = change.number FOR UPDATE;
+        IF NOT FOUND THEN
+            INSERT INTO tautolog_partitions AS old VALUES (_grp, change.topic_id, change.number)
+            ON CONFLICT (grp, topic_id, number) DO UPDATE SET open = old.open RETURNING * INTO known;
+        END IF;
+        stored := known.finished;
+        -- Only new offsets are searched, because the deleted rows of earlier ones stay in the index until VACUUM.
+        FOR offsets IN
+            SELECT unnest(CASE
+                WHEN isempty(change.reopened) THEN change.finished + (change.expected - known.finished)
+                ELSE '{[0,9223372036854775807)}'
+            END)
+        LOOP
+            WITH moved AS (
+                DELETE FROM tautolog_commits
+                WHERE grp = _grp AND topic_id = change.topic_id AND number = change.number
+                    AND start >= lower(offsets) AND start < upper(offsets)
+                RETURNING int8range(start, stop) AS part
+            )
+            SELECT stored + coalesce(range_agg(part), '{}') INTO stored FROM moved;
+        END LOOP;
+        IF NOT stored @> change.expected THEN
+            RAISE 'the database has lost committed transactions of %:%', change.topic_id, change.number USING ERRCODE = 'TL002';
+        END IF;
+        merged := stored + change.finished - change.reopened;
+        UPDATE tautolog_partitions SET finished = merged, open = coalesce(change.open, open), unfinished = (
+            SELECT coalesce(jsonb_object_agg(key, value), '{}')
+            FROM jsonb_each(known.unfinished || change.unfinished), CAST(split_part(key, ':', 2) AS bigint) place
+            WHERE value <> 'null' AND NOT merged @> place AND (change.unfinished ? key OR NOT stored @> place)
+        )
+        WHERE grp = _grp AND topic_id = change.topic_id AND number = change.number;
+    END LOOP;
+END $$;
+
+-- Takes or renews leases, and returns the token of each, or NULL.
+CREATE FUNCTION tautolog_lease(_grp text, _names text[], _owner text, _seconds float8, _force boolean)
+RETURNS SETOF bigint LANGUAGE plpgsql AS $$
+DECLARE
+    wanted text;
+    granted bigint;
+    until timestamptz := now() + make_interval(secs => _seconds);
+    taken bigint[] := '{}';
+    taking boolean := _force OR EXISTS (
+        SELECT FROM tautolog_leases WHERE grp = _grp AND name = ANY (_names) AND owner <> _owner AND expires <= now()
+    );
+BEGIN
+    IF _force THEN -- a missing privilege must stop the worker here, because at a commit it would make dead letters
+        UPDATE tautolog_commits SET stop = stop WHERE false;
+        INSERT INTO tautolog_commits SELECT * FROM tautolog_commits WHERE false;
+        PERFORM tautolog_add_ids(_grp, '{}', 0);
+    END IF;
+    IF taking THEN -- wait for the commits that have passed tautolog_fence
+        PERFORM pg_advisory_xact_lock(tautolog_key(_grp, ''));
+    END IF;
+    FOREACH wanted IN ARRAY _names LOOP
+        INSERT INTO tautolog_leases AS old VALUES (_grp, wanted, _owner, until)
+        ON CONFLICT (grp, name) DO UPDATE SET owner = _owner, expires = until
+        WHERE old.owner <> _owner AND taking AND (_force OR old.expires <= now());
+        IF FOUND THEN -- the token is drawn while the row is locked, so it is greater than that of each earlier owner
+            UPDATE tautolog_leases SET token = DEFAULT WHERE grp = _grp AND name = wanted RETURNING token INTO granted;
+            taken := taken || tautolog_key(_grp, wanted);
+        ELSE
+            UPDATE tautolog_leases SET expires = until WHERE grp = _grp AND name = wanted AND owner = _owner
+            RETURNING token INTO granted;
+        END IF;
+        RETURN NEXT granted;
+    END LOOP;
+    IF taking THEN -- the transactions of the last owner cannot commit any more, but they may lock rows that the new one needs
+        PERFORM tautolog_terminate(taken);
+    END IF;
+END $$;
+
+-- Deletes what has expired, and returns the number of deleted ids.
+CREATE FUNCTION tautolog_clean(_grp text, _most integer) RETURNS integer LANGUAGE plpgsql AS $$
+DECLARE
+    deleted integer;
+BEGIN
+    DELETE FROM tautolog_workers WHERE grp = _grp AND expires <= now();
+    DELETE FROM tautolog_leases WHERE grp = _grp AND expires < now() - interval '1 day';
+    DELETE FROM tautolog_ids WHERE grp = _grp AND hash = ANY (ARRAY(
+        SELECT hash FROM tautolog_ids WHERE grp = _grp AND expires <= now() ORDER BY expires LIMIT _most FOR UPDATE SKIP LOCKED
+    ));
+    GET DIAGNOSTICS deleted = ROW_COUNT;
+    RETURN deleted;
+END $$;
+
+-- The functions that a worker calls do not depend on the settings of a handler. They use the indexes, because the statistics of
+-- tables with short-lived rows say that these are empty. And they give up before the worker does, so that no sessions pile up.
+DO $$
+DECLARE
+    name text;
+BEGIN
+    FOREACH name IN ARRAY '{begin,end,add_ids,finish,save,lease,clean}'::text[] LOOP
+        EXECUTE format(
+            'ALTER FUNCTION %1$I.%2$I SET search_path = %1$I SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off '
+            'SET lock_timeout = 5000',
+            current_schema(), 'tautolog_' || name
+        );
+    END LOOP;
+END $$;

@@ -1,0 +1,425 @@
+"""The special features of the PostgreSQL store: parallel transactions, the connection of a handler, the schema, logins."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+
+import psycopg
+import pytest
+from psycopg.rows import dict_row
+
+from support.workers import Environment, running, until
+from tautolog.worker.store import (
+    DeadLetter,
+    Known,
+    LeaseLost,
+    Note,
+    Partition,
+    Progress,
+    RolledBack,
+    StoreError,
+    WorkerStatus,
+    open_store,
+    postgresql_pool,
+)
+from tautolog.worker.store.postgresql import SCHEMA
+
+ORDERS = Partition("t1", 0)
+INSERT = "INSERT INTO effects VALUES (%s)"
+SERIALIZABLE = "%20-cdefault_transaction_isolation%3Dserializable"
+
+
+class Shop:
+    """A store with the lease on `ORDERS`, and a table `effects` beside it."""
+
+    def __init__(self, schema, run, stack):
+        self.schema, self.run, self.stack = schema, run, stack
+        schema.ask("CREATE TABLE effects (number integer UNIQUE DEFERRABLE INITIALLY DEFERRED)")
+        self.use(schema.url)
+
+    def open(self, url=None, group="shop"):
+        store = open_store(url or self.schema.url, group)
+        self.run(store.open())
+        self.stack.callback(lambda: self.run(store.close()))
+        return store
+
+    def use(self, url):
+        self.store = self.open(url)
+        self.held = self.run(self.store.lease([str(ORDERS)], "a", 100, force=True))
+
+    @contextlib.asynccontextmanager
+    async def work(self, offset, *, awaited=False):
+        async with self.store.transaction(Progress({ORDERS: [range(offset, offset + 1)]}), self.held) as self.last:
+            yield self.last.for_message(0, awaited=awaited)
+
+    def handle(self, handler, offset=0):
+        async def once():
+            async with self.work(offset) as connection:
+                return handler(connection)
+
+        return self.run(once())
+
+    def state(self):
+        """The effects, and the finished offsets."""
+        finished = self.run(self.store.load([ORDERS]))[ORDERS].finished
+        effects = [number for (number,) in self.schema.ask("SELECT * FROM effects ORDER BY number")]
+        return effects, [offset for offsets in finished for offset in offsets]
+
+    def waiting(self):
+        return self.schema.ask("SELECT count(*) FROM pg_locks WHERE NOT granted")[0][0]
+
+
+@pytest.fixture
+def shop(postgresql, run):
+    with contextlib.ExitStack() as stack:
+        yield Shop(postgresql.schema(), run, stack)
+
+
+def test_transactions_of_one_partition_do_not_wait_for_each_other(shop, run):
+    async def scenario():
+        async with shop.work(0, awaited=True) as first:
+            await first.execute(INSERT, [0])
+            async with shop.work(1) as second:
+                second.execute(INSERT, [1])
+            await shop.store.save(Progress({ORDERS: [range(1, 2)]}), shop.held)
+            assert await shop.store.lease([str(ORDERS)], "a", 100) == shop.held
+            assert (type(first).__mro__[2], type(second).__mro__[2]) == (psycopg.AsyncConnection, psycopg.Connection)
+
+    run(scenario())
+    assert shop.state() == ([0, 1], [0, 1])
+    assert shop.schema.ask("SELECT start FROM tautolog_commits") == [(0,)]
+
+
+@pytest.mark.parametrize("isolation", ["", SERIALIZABLE], ids=["read committed", "serializable"])
+def test_transaction_cannot_commit_after_another_worker_got_the_lease(shop, run, isolation):
+    shop.use(shop.schema.url + isolation)
+    other = shop.open()
+
+    async def scenario():
+        async with shop.work(0) as connection:  # a renewal is no conflict
+            connection.execute(INSERT, [0])
+            await shop.store.lease([str(ORDERS)], "a", 100)
+        async with shop.work(1) as connection:
+            connection.execute(INSERT, [1])
+            await other.release(shop.held)  # so nothing ends the session, and only the commit can notice it
+
+    with pytest.raises(RolledBack if isolation else LeaseLost):
+        run(scenario())
+    assert shop.state() == ([0], [0])
+
+
+def test_new_owner_waits_for_a_commit_that_has_passed_its_check(shop, run):
+    shop.schema.ask("""
+        CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(7); RETURN NEW; END';
+        CREATE TRIGGER hold AFTER INSERT ON tautolog_commits FOR EACH ROW EXECUTE FUNCTION hold()
+    """)
+    other = shop.open()
+
+    async def commit():
+        async with shop.work(0) as connection:
+            connection.execute(INSERT, [0])
+
+    async def take_over():
+        await other.lease([str(ORDERS)], "b", 100, force=True)
+        return await other.load([ORDERS])
+
+    async def scenario():
+        with psycopg.connect(shop.schema.url) as gate:
+            gate.execute("SELECT pg_advisory_xact_lock(7)")
+            committing = asyncio.create_task(commit())
+            await until(lambda: shop.waiting() == 1)
+            taking = asyncio.create_task(take_over())
+            await until(lambda: shop.waiting() == 2 or taking.done())
+        await committing
+        return await taking
+
+    assert run(scenario())[ORDERS].finished == [range(1)]
+
+
+def test_new_owner_does_not_wait_for_the_rows_that_a_paused_worker_has_locked(shop, run):
+    shop.schema.ask(INSERT, 0)
+    other, another_group = shop.open(), shop.open(group="billing")
+
+    async def scenario():
+        async with shop.work(0) as connection:
+            await another_group.lease([str(ORDERS)], "b", 100, force=True)
+            connection.execute("UPDATE effects SET number = 1")
+            await other.lease([str(ORDERS)], "b", 100, force=True)
+            shop.schema.ask("SET lock_timeout = 20000; UPDATE effects SET number = number + 10")
+
+    with pytest.raises(RolledBack):
+        run(scenario())
+    assert shop.state() == ([10], [])
+
+
+def test_commit_and_rollback_of_a_handler_stay_inside_the_transaction(shop):
+    def handler(connection):
+        connection.execute(INSERT, [0])
+        connection.rollback()
+        for number in (1, 2):
+            with connection:  # it commits and closes
+                connection.execute(INSERT, [number])
+        with contextlib.suppress(psycopg.DataError):
+            connection.execute(INSERT, [3])
+            connection.execute("SELECT 1 / 0")
+        connection.rollback()
+        with contextlib.suppress(psycopg.DataError), connection.transaction():
+            connection.execute("SELECT 1 / 0")
+        connection.cursor().executemany(INSERT, [[4], [5]])
+        with connection.cursor().copy("COPY effects FROM STDIN") as copy:
+            copy.write_row([6])
+        assert shop.schema.ask("SELECT * FROM effects") == []
+
+    with pytest.raises(ZeroDivisionError):
+        shop.handle(lambda connection: (handler(connection), 1 / 0))
+    assert shop.state() == ([], [])
+    shop.handle(handler)
+    assert shop.state() == ([1, 2, 4, 5, 6], [0])
+
+
+@pytest.mark.parametrize(
+    ("statements", "problem"),
+    [
+        (["COMMIT"], "has ended the worker's transaction"),
+        (["COMMIT; INSERT INTO effects VALUES (1)", "INSERT INTO effects VALUES (2)"], "has ended the worker's"),
+        (["ROLLBACK"], "has ended the worker's transaction"),
+        (["ROLLBACK AND CHAIN", "INSERT INTO effects VALUES (1)"], "has ended the worker's transaction"),
+        (["SELECT 1 / 0", "SELECT 1"], "has caught an error .*: division by zero"),
+        (["INSERT INTO effects VALUES (0)"], "duplicate key"),
+    ],
+)
+def test_run_fails_and_writes_nothing_if_the_handler_spoils_its_transaction(shop, statements, problem):
+    def handler(connection):
+        connection.execute(INSERT, [0])
+        for statement in statements:
+            with contextlib.suppress(psycopg.Error):
+                connection.execute(statement)
+
+    with pytest.raises((StoreError, psycopg.IntegrityError), match=problem):
+        shop.handle(handler)
+    assert shop.state() == ([], [])
+    shop.handle(lambda connection: connection.execute(INSERT, [7]))
+    assert shop.state() == ([7], [0])
+
+
+def test_connection_and_its_settings_end_with_the_run(shop):
+    def first(connection):
+        connection.row_factory = dict_row
+        connection.execute("SET LOCAL search_path = ''; SET LOCAL ROLE pg_monitor")
+        return connection, connection.cursor()
+
+    old, cursor = shop.handle(first)
+
+    def second(connection):
+        for late in (lambda: old.execute(INSERT, [1]), lambda: cursor.execute(INSERT, [1]), old.commit, old.rollback):
+            with pytest.raises(StoreError, match="revoked"):
+                late()
+        assert old.closed
+        assert connection.execute("INSERT INTO effects VALUES (2) RETURNING number").fetchone() == (2,)
+
+    shop.handle(second, 1)
+    assert shop.state() == ([2], [0, 1])
+
+
+@pytest.mark.parametrize("awaited", [False, True])
+def test_revocation_ends_a_running_statement_and_its_locks(shop, run, awaited):
+    sleeping = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+
+    async def scenario():
+        async with shop.work(0, awaited=awaited) as connection:
+            slow = "INSERT INTO effects VALUES (0); SELECT pg_sleep(200)"
+            call = asyncio.create_task(
+                connection.execute(slow) if awaited else asyncio.to_thread(connection.execute, slow)
+            )
+            await until(lambda: shop.schema.ask(sleeping))
+            shop.last.revoke()
+            with pytest.raises(psycopg.OperationalError):
+                await call
+            await until(lambda: not shop.schema.ask(sleeping))
+
+    with pytest.raises(LeaseLost):
+        run(scenario())
+    shop.handle(lambda connection: connection.execute(INSERT, [1]), 1)
+    assert shop.state() == ([1], [1])
+
+
+def test_any_text_can_be_stored_and_groups_share_nothing(shop, run):
+    odd = "it's \0 \\ \udce9 Zoë %s"
+    store, long = shop.open(group=odd), "".join(map(chr, range(1, 9000)))
+    partition, letter = Partition(odd, 3), DeadLetter("dead", 1, odd)
+    held = run(store.lease([odd, long, long + "x", str(ORDERS)], odd, 10))
+    assert len(set(held.values())) == 4
+    huge, notes = 2**63 - 2, {5: Note(due=math.inf), 6: Note(1.5, 2, 1)}
+    changes = {"dead": {partition: {4: letter}}, "notes": {partition: notes}, "open": {partition: True}}
+    run(store.save(Progress({partition: [range(9, huge)]}, [odd], **changes), held))
+    run(store.save(Progress(notes={partition: {6: Note()}})))
+    run(store.report(WorkerStatus(odd, odd)))
+    assert run(store.load([partition])) == {partition: Known([range(9, huge)], {}, {4: letter}, {5: notes[5]}, True)}
+    assert (run(store.seen([odd])), run(store.workers())) == ({odd}, [WorkerStatus(odd, odd)])
+    assert (run(shop.store.seen([odd])), run(shop.store.workers())) == (set(), [])
+    assert run(shop.store.load([partition])) == {partition: Known()}
+
+
+def test_tables_do_not_grow(shop, run):
+    for offset in range(3):
+        shop.handle(lambda _: None, offset)
+    run(shop.store.save(Progress({ORDERS: [range(3)]}, [str(number) for number in range(10_001)]), shop.held))
+    run(shop.store.report(WorkerStatus("gone")))
+    for table in ("ids", "leases", "workers"):
+        shop.schema.ask(f"UPDATE tautolog_{table} SET expires = expires - interval '15 days'")
+    later = shop.open()
+    assert run(later.seen(["1"])) == set()
+    run(later.save(Progress()))
+    run(later.save(Progress()))
+    for table in ("commits", "ids", "leases", "workers"):
+        assert shop.schema.ask(f"SELECT * FROM tautolog_{table}") == []
+
+
+def test_workers_that_start_together_create_the_tables_once(postgresql, run):
+    schema = postgresql.schema()
+
+    async def start(url):
+        async with open_store(url, "shop") as store:
+            await store.save(Progress(ids=["a"]))
+
+    async def scenario():
+        await asyncio.gather(*(start(schema.url) for _ in range(4)))
+        await start(f"{postgresql.schema().url},{schema.name}".replace("postgresql:", "postgres:"))
+
+    before = postgresql.ask("SELECT count(*) FROM pg_tables WHERE tablename = 'tautolog_ids'")[0][0]
+    run(scenario())
+    assert postgresql.ask("SELECT count(*) FROM pg_tables WHERE tablename = 'tautolog_ids'") == [(before + 1,)]
+    schema.ask("CREATE OR REPLACE FUNCTION tautolog_version() RETURNS integer LANGUAGE sql AS 'SELECT 2'")
+    with pytest.raises(StoreError, match="has tables of version 2, and this worker knows 1"):
+        run(start(schema.url))
+
+
+def user_of(schema, options=""):
+    schema.ask(
+        f"CREATE USER {schema.name} PASSWORD 'se@cret' {options}; GRANT USAGE ON SCHEMA {schema.name} TO {schema.name}"
+    )
+    return schema.url.replace("postgres@", f"{schema.name}:se%40cret@")
+
+
+def test_user_without_create_works_with_the_tables_of_an_administrator(postgresql, run):
+    schema = postgresql.schema()
+    store = open_store(user_of(schema), "shop")
+    with pytest.raises(StoreError, match=f"permission denied for schema .* let an administrator run {SCHEMA}"):
+        run(store.open())
+    schema.ask(SCHEMA.read_text())
+    schema.ask(f"GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema.name} TO {schema.name}")
+
+    async def scenario():
+        async with store:
+            async with store.transaction(
+                Progress({ORDERS: [range(1)]}, ["a"]), await store.lease(["x"], "a", 9, force=True)
+            ):
+                pass
+            await store.save(Progress({ORDERS: [range(1)]}))
+            schema.ask(f"REVOKE INSERT ON tautolog_commits FROM {schema.name}")
+            await store.lease(["x"], "a", 9, force=True)
+
+    with pytest.raises(StoreError, match="refused a call: permission denied for table tautolog_commits"):
+        run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("url", "problem"),
+    [
+        ("nobody:secret@127.0.0.1:PORT/postgres", "refused the login .* password authentication failed"),
+        ("127.0.0.1:PORT/postgres?user=nobody&password=secret", "refused the login"),
+        ("postgres:secret@127.0.0.1:PORT/none", 'refused the login .* database "none" does not exist'),
+        ("postgres:a@secret@127.0.0.1:PORT/postgres", "write @ as %40"),
+        ("postgres:secret/a@127.0.0.1:PORT/postgres", "write @ as %40"),
+        ("postgres:secret%zz@127.0.0.1:PORT/postgres", "write % as %25"),
+        ("postgres:secret@127.0.0.1:PORT/postgres?colour=red", "check its parameters"),
+        ("postgres:secret@127.0.0.1:PORT/postgres?options=-cdefault_transaction_read_only%3Don", "is read-only"),
+        ("postgres:secret@127.0.0.1:PORT/postgres?options=-csearch_path%3Dnone", "no schema has been selected"),
+    ],
+)
+def test_wrong_url_gets_a_reason_without_the_password(postgresql, run, url, problem):
+    with pytest.raises(StoreError, match=problem) as raised:
+        run(open_store("postgresql://" + url.replace("PORT", str(postgresql.port)), "shop").open())
+    assert "secret" not in f"{raised.value} {raised.value.__cause__}"
+
+
+def test_runs_share_the_connections_that_the_server_allows(shop, run, caplog, monkeypatch):
+    url = user_of(shop.schema, "CONNECTION LIMIT 3 IN ROLE pg_read_all_data, pg_write_all_data")
+    shop.use(url)
+    connections = f"SELECT count(*) FROM pg_stat_activity WHERE usename = '{shop.schema.name}'"
+
+    async def one(offset):
+        async with shop.work(offset, awaited=True) as connection:
+            await connection.execute(INSERT, [offset])
+            await until(lambda: "gives no further connection" in caplog.text)
+
+    async def scenario():
+        await asyncio.gather(*map(one, range(10)))
+        assert shop.schema.ask(connections) == [(3,)]
+        monkeypatch.setattr(postgresql_pool, "IDLE_SECONDS", -1)
+        monkeypatch.setattr(shop.store._own, "shrink", lambda: None)
+        await shop.store.report(WorkerStatus("a"))
+        await until(lambda: shop.schema.ask(connections) == [(1,)])
+
+    run(scenario())
+    assert shop.state() == (list(range(10)), list(range(10)))
+    assert "too many connections" in caplog.text
+
+
+def test_deadlock_and_broken_connection_are_no_failures_of_a_message(shop, broker):
+    shop.schema.ask("INSERT INTO effects VALUES (0), (1); CREATE TABLE done (name text, attempt integer)")
+    env, runs = Environment(broker.bootstrap), []
+    worker = env.worker(guarantee="inbox", store=shop.schema.url + "%20-cdeadlock_timeout%3D20")
+
+    @worker.on(env.topic, retries=0)
+    async def process(message):
+        name, connection = message.key.decode(), message.transaction
+        runs.append(name)
+        if name == "always" or (name == "once" and runs.count(name) == 1):
+            await connection.execute("SELECT pg_terminate_backend(pg_backend_pid())")
+        if name in "01":
+            await connection.execute("SELECT FROM effects WHERE number = %s FOR UPDATE", [int(name)])
+            await until(
+                lambda: runs.count("0") and runs.count("1") and (len(locked.union(name)) == 2 or locked.add(name))
+            )
+            locked.add(name)
+            await connection.execute("SELECT FROM effects FOR UPDATE")
+        await connection.execute("INSERT INTO done VALUES (%s, %s)", [name, message.attempt])
+
+    async def scenario():
+        await env.create()
+        await env.send(*((name, b"") for name in (b"0", b"1", b"once", b"always")))
+        async with running(worker):
+            await until(lambda: _has_committed(env, 4))
+            return await env.read(f"{env.topic}.dead", 1)
+
+    locked = set()
+    (letter,) = asyncio.run(scenario())
+    assert (letter.key, runs.count("always"), runs.count("once")) == (b"always", 9, 2)
+    assert runs.count("0") + runs.count("1") > 2
+    assert sorted(shop.schema.ask("SELECT * FROM done")) == [("0", 1), ("1", 1), ("once", 1)]
+
+
+async def _has_committed(env, offset):
+    return await env.committed() == {0: offset}
+
+
+@pytest.mark.parametrize("guarantee", ["at-least-once", "lease", "inbox", "transactional"])
+def test_each_guarantee_skips_a_copy_of_a_message(shop, broker, guarantee):
+    env, runs = Environment(broker.bootstrap), []
+    worker = env.worker(guarantee=guarantee, store=shop.schema.url)
+
+    @worker.on(env.topic)
+    def process(message):
+        runs.append((message.value, isinstance(message.transaction, psycopg.Connection)))
+
+    async def scenario():
+        await env.create()
+        await env.send(*((b"key", value, [("tautolog.id", value)]) for value in (b"a", b"a", b"b")))
+        async with running(worker):
+            await until(lambda: len(runs) > 1)
+
+    asyncio.run(scenario())
+    assert runs == [(b"a", guarantee == "inbox"), (b"b", guarantee == "inbox")]
