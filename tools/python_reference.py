@@ -32,7 +32,7 @@ MORE = {
 }
 
 HANDED_OUT = {
-    "tautolog.worker": ["tautolog.worker.message.Outbox"],
+    "tautolog.worker": ["tautolog.worker.message.Outbox", "tautolog.worker.without_kafka.Letter"],
     "tautolog.testing": [
         "tautolog.testing.run.Settings",
         "tautolog.testing.brokers.Brokers",
@@ -50,7 +50,7 @@ HANDED_OUT = {
 
 INTERNAL = {
     "Kafka": {"begin_test", "end_test", "begin_shared_test", "end_shared_test", "report", "carry_out"},
-    "Message": {"restore"},
+    "Message": {"restore", "original_offset"},
     "Outbox": {"seal"},
     "Host": {"process"},
 }
@@ -109,7 +109,7 @@ def _statements(module: str) -> list[ast.stmt]:
 
 def _class(node: ast.ClassDef, found: type, *, created: bool) -> Iterator[str]:
     methods = [one for one in node.body if isinstance(one, ast.FunctionDef | ast.AsyncFunctionDef)]
-    shown = [name for name in map(ast.unparse, node.bases) if not name.startswith("Old")]  # these hold old names
+    shown = [name for name in map(ast.unparse, node.bases) if not name.startswith(("Old", "_"))]  # old names, private
     bases = f"({', '.join(shown)})" if shown else ""
     fields = [ast.unparse(one).partition(" = ")[0] for one in node.body if isinstance(one, ast.AnnAssign)]
     fields += [one.name for one in found] if issubclass(found, enum.Enum) else []

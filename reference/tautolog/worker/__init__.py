@@ -16,8 +16,20 @@ from tautolog.text import escape_record
 from tautolog.worker.errors import Reject, Retry, SendError, UsageError, WorkerError
 from tautolog.worker.message import Message
 from tautolog.worker.schema_registry import SchemaRegistry
+from tautolog.worker.testing import AsyncTestClient, TestClient
 from tautolog.worker.worker import Worker
 
-__all__ = ["Message", "Reject", "Retry", "SchemaRegistry", "SendError", "UsageError", "Worker", "WorkerError"]
+__all__ = [
+    "AsyncTestClient",
+    "Message",
+    "Reject",
+    "Retry",
+    "SchemaRegistry",
+    "SendError",
+    "TestClient",
+    "UsageError",
+    "Worker",
+    "WorkerError",
+]
 
 logging.getLogger("tautolog.worker").addFilter(escape_record)  # the text of a message must not forge a line of the log

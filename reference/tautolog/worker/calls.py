@@ -18,6 +18,7 @@ from typing import Any
 
 from tautolog.worker.message import CURRENT_RUN, Message, Outbox
 from tautolog.worker.steps import through
+from tautolog.worker.store import Revocable
 from tautolog.worker.subscription import Subscription
 from tautolog.worker.timeouts import Limit
 
@@ -42,7 +43,11 @@ class Overdue(Failed):
 
 @types.coroutine
 def call(
-    subscription: Subscription, messages: list[Message], threads: Executor, outbox: Outbox
+    subscription: Subscription,
+    messages: list[Message],
+    threads: Executor,
+    outbox: Outbox,
+    transaction: Revocable | None,
 ) -> Generator[Any, Any, None]:
     """Run the handler to its end, inside its inner steps. If it returns something to wait for, wait for that, too."""
     run = copy_context().run
@@ -50,7 +55,7 @@ def call(
     argument = list(messages) if subscription.batch else messages[0]
     try:
         if subscription.inner or subscription.timeout:
-            coroutine: Any = _with_steps(subscription, list(messages), argument, threads)
+            coroutine: Any = _with_steps(subscription, list(messages), argument, threads, transaction)
         elif subscription.is_async:
             coroutine = run(subscription.handler, argument)
         else:
@@ -80,11 +85,17 @@ def call(
             step, value = coroutine.throw, error
 
 
-async def _with_steps(subscription: Subscription, messages: list[Message], argument: object, threads: Executor) -> None:
+async def _with_steps(
+    subscription: Subscription,
+    messages: list[Message],
+    argument: object,
+    threads: Executor,
+    transaction: Revocable | None,
+) -> None:
     if subscription.timeout is None or subscription.timeout == math.inf:
         await through(subscription.inner, messages, partial(_innermost, subscription, argument, threads, None))
         return
-    limit = Limit(subscription.timeout, messages)
+    limit = Limit(subscription.timeout, messages, transaction)
     try:
         await through(
             (*subscription.inner, limit), messages, partial(_innermost, subscription, argument, threads, limit)

@@ -337,19 +337,21 @@ class Processor:
             message.transaction = transaction if revocable is None else revocable.for_message(index, awaited=awaited)
         job.partition.transactions[job] = revocable
         try:
-            return await self._call(job, messages, outbox)
+            return await self._call(job, messages, outbox, revocable)
         finally:
             del job.partition.transactions[job]
             if revocable is not None:
                 revocable.seal()
 
-    async def _call(self, job: Job, messages: list[Message], outbox: Outbox | None = None) -> list[Record]:
+    async def _call(
+        self, job: Job, messages: list[Message], outbox: Outbox | None = None, transaction: Revocable | None = None
+    ) -> list[Record]:
         """Call the handler, and return its records. A run that the worker has cancelled has no result, even if the handler returns."""
         outbox = outbox or Outbox(self._outgoing)
         subscription, runner = job.partition.subscription, job.runner
         runner.in_handler, runner.seen_at = True, None
         try:
-            await call(subscription, messages, self._threads, outbox)
+            await call(subscription, messages, self._threads, outbox, transaction)
         except Failed as failed:
             outbox.open = False
             if runner.task.cancelling():

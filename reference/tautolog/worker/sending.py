@@ -42,16 +42,21 @@ GivenHeaders = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | st
 
 
 def record_of(
-    topic: str, value: object, key: bytes | str | None, headers: GivenHeaders, delay: float | timedelta | None
+    topic: str,
+    value: object,
+    key: bytes | str | None,
+    headers: GivenHeaders,
+    delay: float | timedelta | None,
+    now: float,
 ) -> Record:
-    """The record for the arguments of `Worker.send`. Raises `TypeError` and `ValueError`."""
+    """The record for the arguments of `Worker.send`, at the time `now` in milliseconds. Raises `TypeError` and `ValueError`."""
     given = headers.items() if isinstance(headers, Mapping) else headers
     pairs = [(name, content.encode() if isinstance(content, str) else content) for name, content in given]
     if delay is not None:
         seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
         if not isinstance(seconds, int | float) or not -math.inf < seconds < LONGEST_DELAY:
             raise ValueError(f"delay={delay!r}: give a number of seconds or a timedelta")
-        due_ms = math.ceil((time.time() + max(seconds, 0)) * 1000)
+        due_ms = math.ceil(now + max(seconds, 0) * 1000)
         pairs = [*(one for one in pairs if one[0] != DELIVER_AT), (DELIVER_AT, b"%d" % due_ms)]
     return checked_record(topic, value, key, pairs, None)
 
@@ -162,9 +167,16 @@ class Outgoing:
 
     `new_sender` is called once in each event loop. `timeout` returns the seconds that a caller outside of handlers waits.
     `group` is the group of the worker.
+    `clock_ms` returns the time from which delays count.
     """
 
-    def __init__(self, new_sender: Callable[[], Sender], timeout: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        new_sender: Callable[[], Sender],
+        timeout: Callable[[], float],
+        clock_ms: Callable[[], float] = lambda: time.time() * 1000,
+    ) -> None:
+        self.clock_ms = clock_ms
         self._new_sender = new_sender
         self._timeout = timeout
         self.group = ""

@@ -25,13 +25,13 @@ class Limit:
 
     """
 
-    def __init__(self, seconds: float, messages: list[Message]) -> None:
+    def __init__(self, seconds: float, messages: list[Message], transaction: Revocable | None) -> None:
         self.expired = False
         self.threads: list[asyncio.Future[Any]] = []
         self.offsets = [message.offset for message in messages]
         self.attempt = messages[0].attempt
         self._seconds = seconds
-        self._transaction = messages[0].transaction
+        self._transaction = transaction
 
     def error(self) -> TimeoutError:
         """The error of a run whose time is over."""
@@ -60,6 +60,6 @@ class Limit:
 
     def _expire(self, cancelling: asyncio.Timeout) -> None:
         self.expired = True
-        if isinstance(self._transaction, Revocable):
+        if self._transaction is not None:
             self._transaction.revoke()
         cancelling.reschedule(0)

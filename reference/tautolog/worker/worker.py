@@ -116,8 +116,8 @@ class Worker:
         timeout: float | timedelta | None = None,
         priority: int = 0,
         processes: int | None = None,
-        first_delay: float = 1.0,
-        longest_delay: float = 60.0,
+        first_delay: float | timedelta = 1.0,
+        longest_delay: float | timedelta = 60.0,
         delayed: bool = False,
         expires_after: float | timedelta | None = None,
     ) -> Callable[[AnyHandler], AnyHandler]:
@@ -125,7 +125,7 @@ class Worker:
 
         After an exception the message is retried. The first delay is `first_delay` seconds. It doubles each time, up to
         `longest_delay`. After `retries` retries the message goes to the topic `dead_letter` (default: the name of `topic` +
-        ".dead").
+        ".dead"). Each time is in seconds, or a `timedelta`.
 
         Args:
             topic: The topic.
@@ -136,14 +136,14 @@ class Worker:
                 result means that the message has no id.
             decode: Makes `Message.data` of a value: a plain or async function, or a `SchemaRegistry`. After an exception the message
                 is a dead letter at once. After `Retry` it waits, and loses no retry.
-            timeout: Seconds or a `timedelta`, after which a run fails. A plain handler cannot be stopped, so its key waits for it.
+            timeout: The time after which a run fails. A plain handler cannot be stopped, so its key waits for it.
                 `/health` fails if a run lasts 10 seconds longer, or 5 minutes without `timeout`. `math.inf` allows any time.
             priority: Free handlers take the topic with the highest number first. Lower ones still get a tenth of the starts.
             processes: Runs a plain handler in this number of processes, for work that needs the processor. `timeout` kills the process.
-            first_delay: The delay before the first retry, in seconds.
-            longest_delay: The maximum delay before a retry, in seconds.
+            first_delay: The delay before the first retry.
+            longest_delay: The maximum delay before a retry.
             delayed: A message with the header `tautolog.deliver_at` waits until that time, and holds back no other message.
-            expires_after: Seconds or a `timedelta`. An older message becomes a dead letter, and the handler does not get it.
+            expires_after: An older message becomes a dead letter, and the handler does not get it.
 
         """
         if type(topic) is not str or not topic:
@@ -151,9 +151,10 @@ class Worker:
         self._check_free(topic)
         if not retries >= 0 or (batch is not None and (type(batch) is not int or batch < 1)):
             raise UsageError(f"topic {topic}: retries is a number from 0, batch one from 1")
-        if not (0 <= first_delay < math.inf and longest_delay >= 0):
+        first, longest = _seconds(first_delay), _seconds(longest_delay)
+        if not (0 <= first < math.inf and longest >= 0):
             raise UsageError(f"topic {topic}: first_delay and longest_delay are seconds from 0")
-        age = expires_after.total_seconds() if isinstance(expires_after, timedelta) else expires_after
+        age = None if expires_after is None else _seconds(expires_after)
         if age is not None and not (type(age) in {int, float} and 0 < age < math.inf):
             raise UsageError(f"topic {topic}: expires_after is a number of seconds above 0, or a timedelta")
         if type(delayed) is not bool:
@@ -164,7 +165,7 @@ class Worker:
             self.subscriptions[topic] = Subscription(
                 topic=topic,
                 handler=handler,
-                policy=RetryPolicy(retries, first_delay, longest_delay),
+                policy=RetryPolicy(retries, first, longest),
                 dead_letter=dead_letter or f"{topic}.dead",
                 batch=batch,
                 id=id,
@@ -173,7 +174,7 @@ class Worker:
                 delayed=delayed,
                 expires_after=age,
                 decode=decode,
-                timeout=timeout.total_seconds() if isinstance(timeout, timedelta) else timeout,
+                timeout=None if timeout is None else _seconds(timeout),
                 local_types=local_types(sys._getframe(1)),  # noqa: SLF001  # documented, and pydantic does the same
             )
             return handler
@@ -216,7 +217,7 @@ class Worker:
             delay: Seconds or a `timedelta`. A handler with `delayed=True` gets the message after this time.
 
         """
-        return self.outgoing.send(record_of(topic, value, key, headers, delay))
+        return self.outgoing.send(record_of(topic, value, key, headers, delay, self.outgoing.clock_ms()))
 
     async def run(self, ready: Callable[[str], None] = log.info) -> None:
         """Join the group and process messages until `stop` is called, SIGTERM arrives, or the call is cancelled.
@@ -230,6 +231,10 @@ class Worker:
     def stop(self) -> None:
         """Stop the worker cleanly, and end `run`. Any thread may call this. Afterwards `run` can be called again."""
         self._stopping.request()
+
+
+def _seconds(time: float | timedelta) -> float:
+    return time.total_seconds() if isinstance(time, timedelta) else time
 
 
 def options_of(worker: Worker) -> Options:

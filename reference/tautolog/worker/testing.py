@@ -1,0 +1,152 @@
+"""Tests of handlers without a broker. `without_kafka.py` runs the messages, and this module is the interface for tests."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Iterable
+from datetime import timedelta
+from typing import Self
+
+from tautolog.worker.errors import UsageError
+from tautolog.worker.message import Message
+from tautolog.worker.sending import GivenHeaders, record_of
+from tautolog.worker.without_kafka import Letter, WithoutKafka
+from tautolog.worker.worker import Worker
+
+
+class _Results:
+    __test__ = False  # pytest would take the name for a class of tests
+    _run: WithoutKafka
+
+    @property
+    def sent(self) -> list[Message]:
+        return self._run.sent
+
+    @property
+    def dead_letters(self) -> list[Letter]:
+        return self._run.dead_letters
+
+    @property
+    def errors(self) -> list[BaseException]:
+        return self._run.errors
+
+    @property
+    def waiting(self) -> list[Message]:
+        return self._run.waiting
+
+
+class AsyncTestClient(_Results):
+    """`TestClient` for async tests: use it in `async with`, and await its methods. The handlers run in the event loop of the test."""
+
+    def __init__(self, worker: Worker, *, store: str | None = None) -> None:
+        self._run = WithoutKafka(worker, store)
+
+    async def __aenter__(self) -> Self:
+        await self._run.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._run.stop()
+
+    async def send(
+        self,
+        topic: str,
+        value: object = None,
+        *,
+        key: bytes | str | None = None,
+        headers: GivenHeaders = (),
+        delay: float | timedelta | None = None,
+        age: float | timedelta = 0,
+    ) -> None:
+        """See `TestClient.send`."""
+        record = record_of(topic, value, key, headers, delay, self._run.now_ms())
+        await self._run.process([record], _milliseconds("age", age))
+
+    async def send_batch(self, topic: str, values: Iterable[object], *, key: bytes | str | None = None) -> None:
+        """See `TestClient.send_batch`."""
+        await self._run.process([record_of(topic, value, key, (), None, self._run.now_ms()) for value in values], 0)
+
+    async def advance(self, time: float | timedelta) -> None:
+        """See `TestClient.advance`."""
+        await self._run.advance(_milliseconds("time", time))
+
+
+class TestClient(_Results):
+    """Runs the handlers of a worker without a broker. Use it in `with`, which runs the lifespan.
+
+    A message takes the real way: expiry, decoding, ids, transaction, middleware, timeout, retries and dead letter. Only the delays
+    between retries are left out. Each topic has one partition. A record that the worker sends to one of its own topics is processed, too.
+
+    Args:
+        worker: The worker.
+        store: The store, by default "memory:". The guarantee "inbox" needs one that has the tables of the handlers.
+
+    Attributes:
+        sent: The records that the worker has sent, as messages: by `worker.send`, or by `transaction.send` in a run that succeeded.
+        dead_letters: The dead letters. Each is a message with a `reason`, and with its number of runs in `attempt`.
+        errors: The exception of each failed run.
+        waiting: The delayed messages that are not due yet.
+
+    """
+
+    def __init__(self, worker: Worker, *, store: str | None = None) -> None:
+        self._client = AsyncTestClient(worker, store=store)
+        self._run = self._client._run  # noqa: SLF001  # both show the same results
+        self._runner: asyncio.Runner | None = None
+
+    def __enter__(self) -> Self:
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)  # the thread keeps its own event loop
+        else:
+            raise UsageError("this test is async: write `async with AsyncTestClient(worker)`")
+        try:
+            runner.run(self._run.start())
+        except BaseException:
+            runner.close()
+            raise
+        self._runner = runner
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        runner, self._runner = self._open(), None
+        with runner:
+            runner.run(self._run.stop())
+
+    def send(
+        self,
+        topic: str,
+        value: object = None,
+        *,
+        key: bytes | str | None = None,
+        headers: GivenHeaders = (),
+        delay: float | timedelta | None = None,
+        age: float | timedelta = 0,
+    ) -> None:
+        """Give the worker a message, and return when it is finished, a dead letter, or waits for its time.
+
+        The arguments are those of `Worker.send`. `age` moves the timestamp into the past, for tests of `expires_after`.
+        """
+        self._open().run(self._client.send(topic, value, key=key, headers=headers, delay=delay, age=age))
+
+    def send_batch(self, topic: str, values: Iterable[object], *, key: bytes | str | None = None) -> None:
+        """Give the worker several messages at once, so that a handler with `batch` gets them together."""
+        self._open().run(self._client.send_batch(topic, values, key=key))
+
+    def advance(self, time: float | timedelta) -> None:
+        """Move the worker's clock by these seconds, and process the delayed messages that become due, each at its time."""
+        self._open().run(self._client.advance(time))
+
+    def _open(self) -> asyncio.Runner:
+        if self._runner is None:
+            raise UsageError("the test client is not open: write `with TestClient(worker) as client`")
+        return self._runner
+
+
+def _milliseconds(name: str, time: float | timedelta) -> int:
+    seconds = time.total_seconds() if isinstance(time, timedelta) else time
+    if not 0 <= seconds < math.inf:
+        raise ValueError(f"{name}={time!r}: give seconds from 0, or a timedelta")
+    return math.ceil(seconds * 1000)

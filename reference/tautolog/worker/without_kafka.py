@@ -1,0 +1,323 @@
+"""A run of a worker for the test client: the real steps, runners, processor and store, with lists in the place of Kafka."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import uuid
+from collections import Counter, deque
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar, cast
+
+import attrs
+from aiokafka import TopicPartition
+
+from tautolog.worker import running, times
+from tautolog.worker.assigned import Assigned, Job
+from tautolog.worker.calls import Failed
+from tautolog.worker.chain import composed
+from tautolog.worker.counters import Counters
+from tautolog.worker.dead_letters import PREFIX, DeadLetters, reason
+from tautolog.worker.errors import UsageError, WorkerError
+from tautolog.worker.ids import Ids
+from tautolog.worker.leases import Leases
+from tautolog.worker.message import NULL, Message, Record
+from tautolog.worker.options import Options
+from tautolog.worker.processing import Processor
+from tautolog.worker.runners import Runners
+from tautolog.worker.sending import Outgoing
+from tautolog.worker.steps import NotNow, Proceed
+from tautolog.worker.store import Known, Partition
+from tautolog.worker.store.retrying import RetryingStore
+from tautolog.worker.threads import HandlerThreads
+from tautolog.worker.worker import Worker, options_of
+
+if TYPE_CHECKING:
+    from tautolog.worker.delivering import Sender
+
+Kind = TypeVar("Kind", bound=Message)
+MOST_RUNS = 1000
+"""A test fails, and does not hang, after this many runs of one message, or with a chain of messages of this length."""
+LEASE_SECONDS = 86_400.0
+"""Nothing renews the leases, because the event loop stands still between the calls of a plain test."""
+
+
+class Letter(Message):
+    """A dead letter. `reason` says why it is one, and `attempt` is the number of its runs."""
+
+    reason: str
+
+    def __repr__(self) -> str:
+        return f"<dead letter in {self.topic}: {self.reason}>"
+
+
+class _Partition(Assigned):
+    """A partition whose retries do not wait."""
+
+    again: Callable[[Job], None]
+
+    def run_later(self, job: Job, run: Callable[[Job], None]) -> None:  # noqa: ARG002  # `again` counts the runs first
+        for offset in (message.offset for message in job.messages if message.offset in self.pending):
+            self.pending[offset] = attrs.evolve(self.pending[offset], due=0.0)
+        self.again(job)
+
+
+class _Kafka:
+    """What `DeadLetters` needs of a producer, and `Outgoing` of a `Sender`."""
+
+    def __init__(self, written: Callable[[Record], None], dead: Callable[[Record], None]) -> None:
+        self._written = written
+        self._dead = dead
+
+    async def start(self) -> None:
+        """There is no connection."""
+
+    close = start
+
+    async def partitions_for(self, _topic: str) -> set[int]:
+        return {0}
+
+    async def send_and_wait(self, topic: str, **fields: Any) -> None:
+        self._dead(Record(topic, fields))
+
+    async def deliver(self, records: Sequence[Record], _turn: object = None) -> None:
+        for record in records:
+            self._written(record)
+
+
+class WithoutKafka:
+    """One worker between `start` and `stop`. `TestClient` describes the lists."""
+
+    def __init__(self, worker: Worker, store: str | None) -> None:
+        if store is None and worker.guarantee == "inbox":  # the store of the worker may be the one in production
+            raise UsageError(
+                "guarantee='inbox' writes to a store: give one for the test, as TestClient(worker, store=URL)"
+            )
+        self.sent: list[Message] = []
+        self.dead_letters: list[Letter] = []
+        self.errors: list[BaseException] = []
+        self._worker = worker
+        self._store = store or "memory:"
+        self._ahead_ms = 0
+        self._arrived: deque[tuple[Record, int]] = deque()  # with timestamps; any thread may add one
+        self._delayed: list[tuple[int, Record, int]] = []  # with the time at which each is due
+        self._partitions: dict[str, _Partition] = {}
+        self._ends = Counter[str]()
+        self._runs = Counter[Job]()
+        self._last_problem = ""
+        self._jobs = 0
+        self._serving: asyncio.Task[None] | None = None
+        self._idle, self._stopping, self._turn = asyncio.Event(), asyncio.Event(), asyncio.Lock()
+        self._runners: Runners
+        self._processor: Processor
+
+    @property
+    def waiting(self) -> list[Message]:
+        """The delayed messages, in the order of their times."""
+        return [_message(Message, record, -1, timestamp) for _, record, timestamp in self._delayed]
+
+    def now_ms(self) -> int:
+        """The clock of the worker."""
+        return times.now_ms() + self._ahead_ms
+
+    async def start(self) -> None:
+        """Start the worker. It has a task of its own, because a lifespan must begin and end in the same one."""
+        if self._serving is not None:
+            raise UsageError("a test client runs once: create another one")
+        self._serving = asyncio.create_task(self._serve())
+        try:
+            await self._until_idle()
+            await self.advance(0)  # the lifespan may have sent something
+        except BaseException:
+            self._serving.cancel()
+            await asyncio.gather(self._serving, return_exceptions=True)
+            raise
+
+    async def stop(self) -> None:
+        """Stop the worker, unless a call has already raised its error."""
+        self._stopping.set()
+        if self._serving is not None and not self._serving.done():
+            await self._serving
+
+    async def process(self, records: Sequence[Record], age_ms: int) -> None:
+        """Process the records of a test."""
+        self._check_open()
+        for record in records:
+            if record.topic not in self._partitions:
+                known = ", ".join(self._partitions)
+                raise UsageError(f"topic {record.topic} has no handler in this worker, which reads {known}")
+        self._arrived += [(record, self.now_ms() - age_ms) for record in records]
+        await self.advance(0)
+
+    async def advance(self, milliseconds: int) -> None:
+        """Move the clock, and stop at each time at which a message is due."""
+        self._check_open()
+        async with self._turn:
+            target, until = self._ahead_ms + milliseconds, self.now_ms() + milliseconds
+            await self._settle()
+            while self._delayed and (due := self._delayed[0][0]) <= until:
+                self._ahead_ms = max(self._ahead_ms, due - times.now_ms())
+                self._arrived.append(self._delayed.pop(0)[1:])
+                await self._settle()
+            self._ahead_ms = target
+
+    def _check_open(self) -> None:
+        if self._serving is None or self._serving.done():
+            raise UsageError("the test client is not open: use it in `with` or `async with`")
+
+    async def _settle(self) -> None:
+        """Process the messages that have arrived, and then those that they cause."""
+        for _ in range(MOST_RUNS):
+            if not self._arrived:
+                return
+            ready: dict[_Partition, list[Message]] = {}
+            while self._arrived:
+                record, timestamp = self._arrived.popleft()
+                partition = self._partitions[record.topic]
+                messages = ready.get(partition, [])
+                offset = partition.offsets.next + len(messages)
+                message = _message(Message, record, offset, timestamp, str(partition.log))
+                if due := self._due_later(partition, message):
+                    self._delayed.append((due, record, timestamp))
+                else:
+                    ready[partition] = messages
+                    messages.append(message)
+            self._delayed.sort(key=lambda one: one[0])
+            for partition, messages in ready.items():
+                for job in partition.accept_messages(messages):
+                    self._put(job)
+            await self._until_idle()
+            self._runs.clear()
+        topic = self._arrived[0][0].topic if self._arrived else ""
+        self._arrived.clear()
+        if topic:
+            raise WorkerError(f"the handlers send messages in a circle through topic {topic}")
+
+    def _due_later(self, partition: Assigned, message: Message) -> int | None:
+        now = self.now_ms()
+        with contextlib.suppress(ValueError):  # the processor makes a dead letter of it
+            if partition.subscription.delayed and (due := times.due_ms(message, now) or 0) > now:
+                return due
+        return None
+
+    async def _until_idle(self) -> None:
+        assert self._serving is not None
+        idle = asyncio.ensure_future(self._idle.wait())
+        try:
+            await asyncio.wait([idle, self._serving], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            idle.cancel()
+        if self._serving.done():
+            self._serving.result()
+
+    async def _serve(self) -> None:
+        worker, kafka = self._worker, _Kafka(self._written, self._dead)
+        async with contextlib.AsyncExitStack() as resources:
+            resources.enter_context(worker._stopping.run())  # noqa: SLF001  # it refuses a worker that runs
+            resources.callback(vars(worker).update, outgoing=worker.outgoing, store=worker.store)
+            worker.outgoing = Outgoing(lambda: cast("Sender", kafka), lambda: LEASE_SECONDS, self.now_ms)
+            worker.outgoing.group, worker.store = worker.group, self._store
+            options = options_of(worker)
+            running.check(options)
+            await resources.enter_async_context(options.outgoing.closing())
+            store = await running.open_worker_store(options)
+            resources.push_async_callback(store.close)
+            options = await resources.enter_async_context(composed(options, self._stopping))
+            await self._assemble(options, RetryingStore(store), kafka, resources)
+            try:
+                async with asyncio.TaskGroup() as tasks:
+                    self._runners.start(tasks, self._process)
+                    try:
+                        self._idle.set()
+                        await self._stopping.wait()
+                    finally:
+                        self._runners.cancel(list(self._partitions.values()))
+                        self._runners.stop()
+            except BaseExceptionGroup as group:
+                raise group.exceptions[0] from None
+
+    async def _assemble(
+        self, options: Options, store: RetryingStore, kafka: _Kafka, resources: contextlib.AsyncExitStack
+    ) -> None:
+        owner = f"test-{uuid.uuid4().hex[:8]}"
+        leased = options.guarantee in {"lease", "inbox"}
+        for topic, subscription in options.subscriptions.items():
+            log = Partition(uuid.uuid4().hex[:22], 0)  # the store may have the messages of earlier tests
+            held = await store.lease([str(log)], owner, LEASE_SECONDS) if leased else {}
+            resources.push_async_callback(store.release, held)
+            watched = attrs.evolve(subscription, outer=(self._watch, *subscription.outer))
+            self._partitions[topic] = _Partition(TopicPartition(topic, 0), log, watched, 0, Known(), held)
+            self._partitions[topic].again = self._again
+        self._runners = Runners(options.concurrency, store.available, options.subscriptions.values())
+        self._processor = Processor(
+            store=store,
+            ids=Ids(store, Leases(store, owner) if leased else None),
+            dead_letters=DeadLetters(lambda: kafka, options.group),
+            group=options.group,
+            outgoing=options.outgoing,
+            guarantee=options.guarantee,
+            threads=resources.enter_context(HandlerThreads()),
+            run=self._put,
+            lost=_lost,
+            counters=Counters(),
+            history=None,
+            clock_ms=self.now_ms,
+        )
+
+    def _put(self, job: Job) -> None:
+        self._jobs += 1
+        self._idle.clear()
+        self._runners.put(job)
+
+    def _again(self, job: Job) -> None:
+        self._runs[job] += 1
+        if self._runs[job] >= MOST_RUNS + len(job.messages):
+            raise WorkerError(f"{job} is not finished after {MOST_RUNS} runs: {self._last_problem}")
+        self._put(job)
+
+    async def _process(self, job: Job) -> None:
+        await self._processor.process(job)
+        for _, record in job.partition.take_records(job.partition.offsets.committable):
+            (self._dead if record.letter else self._written)(record)
+        self._jobs -= 1
+        if not self._jobs:
+            self._idle.set()
+
+    async def _watch(self, _messages: list[Message], proceed: Proceed) -> None:
+        try:
+            await proceed()
+        except Failed as failed:
+            self.errors.append(failed.error)
+            self._last_problem = reason(failed.error)
+            raise
+        except NotNow as not_now:
+            self._last_problem = str(not_now)
+            raise
+
+    def _written(self, record: Record) -> None:
+        now = self.now_ms()
+        self.sent.append(_message(Message, record, self._next_offset(record.topic), now))
+        if record.topic in self._worker.subscriptions:
+            self._arrived.append((record, now))
+
+    def _dead(self, record: Record) -> None:
+        letter = _message(Letter, record, self._next_offset(record.topic), self.now_ms())
+        headers = dict(letter.headers)
+        letter.reason = headers[f"{PREFIX}message"].decode()
+        letter.attempt = int(headers[f"{PREFIX}delivery.count"])
+        self.dead_letters.append(letter)
+
+    def _next_offset(self, topic: str) -> int:
+        self._ends[topic] += 1
+        return self._ends[topic] - 1
+
+
+def _message(kind: type[Kind], record: Record, offset: int, timestamp: int, log: str | None = None) -> Kind:
+    fields = record.fields
+    value = None if fields["value"] is NULL else fields["value"]
+    partition = 0 if log else fields.get("partition") or 0
+    return kind(record.topic, partition, offset, fields["key"], value, tuple(fields["headers"]), timestamp, log)
+
+
+def _lost(partition: Assigned) -> None:
+    raise WorkerError(f"the store has lost the lease on {partition}: was it emptied during the test?")
