@@ -31,6 +31,7 @@ SCENARIOS = {
         (topics.partitions, 200),
         (topics.topics, 200),
         (logs.segments, 100),
+        (logs.remote_segments, 50),
         (groups.groups, 500),
         (groups.classic_members, 50),
         (groups.consumer_members, 50),

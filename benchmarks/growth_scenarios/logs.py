@@ -11,6 +11,7 @@ from tautolog.core.messages.init_producer_id import InitProducerIdRequest
 from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.core.records.batch import batches
 from tautolog.core.records.record import build
+from tautolog.sim.object_store import URL
 
 TOPIC = "orders"
 PLACE = TOPIC, 0
@@ -45,6 +46,31 @@ def segments(cluster: Cluster, size: int) -> Iterator[str]:
     fill()
     yield "delete"
     cluster.delete_topics([TOPIC])
+
+
+def remote_segments(cluster: Cluster, size: int) -> Iterator[str]:
+    def fill(end_offset: int) -> None:
+        for _ in range(size):
+            cluster.write(TOPIC, [build([(None, b"value")], timestamp=cluster.instant().wall_ms)])
+        cluster.wait(lambda: all(log.start_offset >= end_offset - 1 for log in logs_of(cluster)))
+
+    cluster.settings |= {"remote.storage.url": URL, "remote.log.manager.task.interval.ms": str(CHECK_MS)}
+    configs = {"remote.storage.enable": "true", "local.retention.bytes": "1", "internal.segment.bytes": "100"}
+    cluster.start().create_topics([TOPIC], 1, configs)
+    yield "create"
+    fill(size)
+    yield "hand over"
+    cluster.crash(PLACE)
+    yield "load"
+    cluster.restart()
+    yield "expire"
+    cluster.skip(days=8)
+    cluster.wait(lambda: len(cluster.store.data) == 1, CHECK_MS)  # the state of the partition
+    yield "refill"
+    fill(2 * size)
+    yield "delete"
+    cluster.delete_topics([TOPIC])
+    cluster.wait(lambda: not cluster.store.data)
 
 
 def producer_ids(cluster: Cluster, size: int) -> Iterator[str]:

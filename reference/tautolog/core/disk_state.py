@@ -7,7 +7,7 @@ While the disk does not work:
 * The heartbeats name the data directory as offline, so the controller moves the partitions (`tautolog.core.controller.disks`).
 * The node reads the metadata into memory, so it learns of the new leaders (`tautolog.core.quorum.reader`).
 * An active controller resigns, unless the disk is only full: the metadata log then uses the reserve.
-* On a full disk, retention does not wait for its next interval.
+* On a full disk, retention does not wait for its next interval, and tiered logs delete all segments that are in the store.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from tautolog.core.node import Request
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.problems import OwnProblem
 from tautolog.core.quorum.quorum import Quorum
+from tautolog.core.remote.tiering import Tiering
 from tautolog.core.runtime import Runtime
 from tautolog.core.timers import Timer
 
@@ -71,12 +72,15 @@ _ADVICE: Final = {
 class DiskState:
     """`problem` is None while the disk works."""
 
-    def __init__(self, runtime: Runtime, quorum: Quorum, lifecycle: Lifecycle, replicas: Replicas) -> None:
+    def __init__(
+        self, runtime: Runtime, quorum: Quorum, lifecycle: Lifecycle, replicas: Replicas, tiering: Tiering
+    ) -> None:
         self.problem: DiskProblem | None = None
         self._runtime = runtime
         self._quorum = quorum
         self._lifecycle = lifecycle
         self._replicas = replicas
+        self._tiering = tiering
         self._retention: Timer | None = None
         runtime.problems.watch(self._problems)
 
@@ -92,6 +96,7 @@ class DiskState:
             return
         if self._retention is not None:
             self._retention.cancel()
+        self._tiering.tell_disk(full=problem is not None and problem.kind is Kind.FULL)
         if problem is None:
             self._runtime.report("info", "the disk works again")
             self._quorum.reader.stop()

@@ -156,7 +156,7 @@ class Services(Runtime):
         )
         self.repairs = Repairs(self, self.metadata, config, self.replicas.partitions, self.replicas.watch)
         self.scrubber = Scrubber(self, self.metadata, config, self.replicas, self.quorum)
-        self.disk = DiskState(self, self.quorum, self.lifecycle, self.replicas)
+        self.disk = DiskState(self, self.quorum, self.lifecycle, self.replicas, self.tiering)
         self.quotas = Quotas(self, self.metadata, config)
         self.fetches = Fetches(self, self.metadata, config, self.replicas, self.quotas)
         self.topic_creation = TopicCreation(self, self.channel, self.metadata, config)

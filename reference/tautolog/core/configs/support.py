@@ -1,6 +1,6 @@
 """Which values of configs Tautolog refuses, and which it accepts without an effect.
 
-An operator who sets `remote.storage.enable` relies on it: old segments have a second copy. A broker that stored the value and did nothing
+An operator who sets `ssl.cipher.suites` relies on it: no client gets a weaker cipher. A broker that stored the value and did nothing
 would fail this operator much later. So a value that asks for durability, security, membership or placement that Tautolog does not give is
 refused. A value that asks for nothing, such as the default, is accepted, because Kafka's own files and tools set many of them.
 
@@ -65,7 +65,7 @@ RULES: Final[Mapping[str, Rule]] = {
         "share groups have only the assignor simple",
         {"simple", "org.apache.kafka.coordinator.group.assignor.SimpleAssignor"}.issuperset,
     ),
-    "tiered-storage": Rule("Tautolog has no tiered storage, so it keeps no second copy of old segments"),
+    "tiered-storage": Rule("Tautolog needs no plugin for tiered storage; set remote.storage.url instead"),
     "two-phase-commit": Rule("Tautolog does not keep prepared transactions (KIP-939)"),
 }
 

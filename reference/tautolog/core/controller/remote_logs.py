@@ -44,7 +44,11 @@ def altered(image: Image, body: AlterRemoteLogRequest) -> list[MetadataRecord] |
     if body.segment is None:
         return [RemoteLogRecord(topic.topic_id, index, start_offset, [])] if start_offset > remote.start_offset else []
     segment = _segment_of(body)
-    if segment is None:
+    # Only after a loss of metadata does a leader publish the upload of an earlier one. No sweep removes those.
+    if segment is None or not (
+        segment.leader_epoch == body.leader_epoch
+        or remote.removed_below_epoch <= segment.leader_epoch < remote.unknown_below_epoch
+    ):
         return ErrorCode.INVALID_REQUEST
     # This also refuses the repetition of a request, because its segment has moved the end.
     if segment.base_offset != (start_offset if remote.start_offset < 0 else remote.end_offset):
@@ -61,7 +65,6 @@ def _segment_of(body: AlterRemoteLogRequest) -> RemoteSegment | None:
     epochs = segment.epochs
     valid = (
         bool(epochs)
-        and segment.leader_epoch == body.leader_epoch
         and segment.base_offset == epochs[0].offset <= epochs[-1].offset < segment.end_offset
         and all(earlier.offset < later.offset for earlier, later in pairwise(epochs))
         and min(segment.size_bytes, segment.parts, segment.index_bytes, segment.producers_bytes) > 0

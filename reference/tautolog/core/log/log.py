@@ -132,6 +132,11 @@ class Log:
         return self._written.recovery_point
 
     @property
+    def checkpointed_to(self) -> int:
+        """The segments below this offset can be deleted without reading them for the states of their producers."""
+        return self._written.segment
+
+    @property
     def cleaned_to(self) -> int:
         """The first offset that the cleaner has not processed."""
         return self._cleaned_to
@@ -700,11 +705,7 @@ class Log:
 
         def expired(config: LogConfig) -> int:
             below = min(self.high_watermark, remote_end()) if config.remote_storage_enable else self.high_watermark
-            count = count_expired(self._segments, config, now.wall_ms, self.start_offset, self.end_offset, below)
-            if config.remote_storage_enable and self._active is not None and count == len(self._segments) - 1:
-                # The start can be at the end of the active segment, which would otherwise stay until the next append.
-                count += self._active.size > 0 and self.start_offset == self.end_offset <= below
-            return count
+            return count_expired(self._segments, config, now.wall_ms, self.start_offset, self.end_offset, below)
 
         def loading() -> Work:
             first = expired(limits()._replace(retention_ms=-1))  # these go whatever their age

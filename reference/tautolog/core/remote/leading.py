@@ -12,6 +12,7 @@ None of them changes the log. Each replica deletes its own segments when its ima
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -23,12 +24,13 @@ from tautolog.core.metadata import image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.ports import StorageError
+from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote import keys, policy
 from tautolog.core.remote.changes import asking
 from tautolog.core.remote.keys import UploadName
-from tautolog.core.remote.objects import State, encode_published, encode_state
+from tautolog.core.remote.objects import State, decode_published, encode_published, encode_state
 from tautolog.core.remote.removals import LONGEST_PAUSE
-from tautolog.core.remote.segments import SEGMENT, RemoteSegment
+from tautolog.core.remote.segments import SEGMENT, RemoteLog, RemoteSegment
 from tautolog.core.remote.sweeps import Findings, Remover, Sweep
 from tautolog.core.remote.tasks import LONGEST_BACKOFF_MS, Task
 from tautolog.core.remote.uploads import Copies, Upload
@@ -68,6 +70,7 @@ class Leading:
         self._copy_after_ms = 0
         self._marked_to = partition.remote.end_offset  # the first sweep marks the earlier segments
         self._described: tuple[State, str] | None = None
+        self._forgotten: dict[int, UploadName] = {}
         self._swept_below = -1
         self._sweep_at_ms = 0
         self._intervals = 1
@@ -113,7 +116,8 @@ class Leading:
         if partition.remote.start_offset < 0 and offset <= log.start_offset:
             return  # the first segment brings the start
         # Without remote segments, the local start counts. It is higher if this replica has deleted records before the topic was tiered.
-        offset = max(offset, partition.log_start_offset)
+        if not self._may_find_forgotten():
+            offset = max(offset, partition.log_start_offset)
         if offset > partition.remote.start_offset:
             work = partial(asking, channel=self._shared.channel, request=self._request(offset))
             self._begin("move", lambda: partition.remote.start_offset < offset, work, then)
@@ -135,6 +139,7 @@ class Leading:
             or partition.cutting
             or not policy.continues(log, remote)
             or (not remote.segments and 0 <= remote.start_offset < log.start_offset)  # the start moves first
+            or self._may_find_forgotten()
             or (remote.segments and self.findings is not None and self.findings.has_none)
         ):
             return None
@@ -217,6 +222,32 @@ class Leading:
             self._runtime.report("error", f"{key} is missing or damaged: new replicas will not know its idle producers")
         return producers
 
+    # after `tautolog recover`
+
+    def _may_find_forgotten(self) -> bool:
+        """Whether this log may have deleted segments for a publication that the cluster has lost. The store still has them."""
+        remote = self.partition.remote
+        has_gap = remote.unknown_below_epoch > 0 and 0 <= remote.end_offset < self.partition.log.start_offset
+        return has_gap and (self.findings is None or remote.end_offset in self._forgotten)
+
+    def publish_forgotten(self, then: Action) -> None:
+        """Publish the next such segment again, if there is one."""
+        partition, known_end = self.partition, self.partition.remote.end_offset
+        if "copy" in self._tasks or self.findings is None or not self._may_find_forgotten():
+            return
+        key = keys.published_key(self._folder, self._forgotten[known_end])
+
+        def publishing(task: Task) -> Work:
+            content: bytes | NotFound = yield from task.success(partial(self._store.get, key, 0, None))
+            with suppress(RecordsError):
+                segment = decode_published(b"" if isinstance(content, NotFound) else content)
+                if policy.continues(partition.log, RemoteLog(known_end, [segment])):
+                    self._runtime.report("info", f"{self._name}: {key} is published again")
+                    yield from asking(task, self._shared.channel, self._request(0, SEGMENT.encode(segment)))
+            self._forgotten.pop(known_end, None)
+
+        self._begin("copy", lambda: partition.remote.end_offset == known_end, publishing, then)
+
     # the upkeep
 
     def _state(self) -> image.Partition:
@@ -278,6 +309,7 @@ class Leading:
         may_be_cured = self._swept_below < start_offset and self.findings is not None and self.findings.incomplete
         if may_be_cured or self._runtime.now.monotonic_ms >= self._sweep_at_ms:
             self._found((yield from sweep.everything()), removed=remover.removed)
+            self._forgotten = sweep.forgotten
         elif self._swept_below < start_offset:
             yield from sweep.expired()
         self._swept_below = start_offset

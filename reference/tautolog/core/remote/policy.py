@@ -25,8 +25,10 @@ _BASE_OFFSET: Final = attrgetter("base_offset")
 def should_roll(log: Log, wall_ms: int) -> bool:
     """Whether the active segment has waited long enough for its upload. Without appends, nothing else would end it."""
     config = log.config
-    if not log.segments or not log.segments[-1].size or config.remote_log_copy_disable:
+    if not log.segments or not log.segments[-1].size:
         return False
+    if log.start_offset == log.end_offset or config.remote_log_copy_disable:
+        return log.start_offset == log.end_offset  # all its records are deleted, so its file can go
     # Not the timestamps of the records, because a client that sends old ones would get a segment for each few batches.
     age_ms = wall_ms - log.segments[-1].created_ms
     return age_ms > config.segment_ms or 0 <= config.local.retention_ms < age_ms

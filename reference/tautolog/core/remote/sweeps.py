@@ -101,6 +101,8 @@ class Sweep:
         describing: Callable[[], Work],
         marking: Callable[[RemoteSegment], Work],
     ) -> None:
+        self.forgotten: dict[int, UploadName] = {}
+        """By base offset, the newest uploads that the store calls published although the metadata does not have them."""
         self._describing = describing
         self._marking = marking
         self._remover = remover
@@ -164,6 +166,8 @@ class Sweep:
                     yield from self._describing()
                 for found in reversed(objects.values()):  # first the object that calls it published
                     yield from self._remover.removing(found.key)
+            elif marked and name.leader_epoch < self._state().remote.unknown_below_epoch:
+                self.forgotten[name.base_offset] = name
             return
         sizes = [found.size for suffix, found in objects.items() if suffix != keys.PUBLISHED]
         self._has_any |= bool(sizes)

@@ -87,7 +87,8 @@ class Task:
 
     def sleep(self, delay_ms: int) -> Work:
         """Wait for a time."""
-        yield from self.outcome(lambda then: self._runtime.after(delay_ms, lambda: then(None)))
+        timer = self._runtime.after(delay_ms, self.wake)
+        yield from self.until(lambda: timer.action is None)
 
     def success(self, call: Call[T | StoreFailure]) -> Steps[T]:
         """Repeat a call to the store until the store answers it."""

@@ -17,6 +17,7 @@ from typing import Final
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
+from tautolog.core.log.log import Log
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replicas import Replicas
@@ -80,6 +81,7 @@ class Tiering:
         self._to_copy: dict[Leading, None] = {}
         self._to_keep: dict[Leading, None] = {}
         self._copying = self._keeping = 0
+        self._disk_is_full = False
         self._job: Job | None = None
         self._soon: Timer | None = None
         self._round: Timer | None = None
@@ -156,12 +158,22 @@ class Tiering:
         delay_ms = min(self._interval_ms(), max(1, self._config.get_int("log.retention.check.interval.ms")))
         self._round = self._runtime.after(delay_ms, due)
 
+    def tell_disk(self, *, full: bool) -> None:
+        """While the disk is full, local retention keeps nothing: the records stay readable, and producers can continue."""
+        self._disk_is_full = full
+        for key in self._tiered if full else ():
+            self.look(key)
+
     def _rolled(self, folder: str) -> None:
         if folder in self._folders:
             self.look(self._folders[folder])
 
     def look(self, key: TopicPartition) -> None:
-        """Look at a partition in a later step."""
+        """Look at a partition in a later step, because something has happened."""
+        self._polls.pop(key, None)
+        self._look_again(key)
+
+    def _look_again(self, key: TopicPartition) -> None:
         self._due[key] = None
         self._run_soon()
 
@@ -170,7 +182,7 @@ class Tiering:
         timer, delay_ms = self._polls.get(key, (None, _FIRST_POLL_MS // 2))
         if timer is None or timer.action is None:
             delay_ms = min(2 * delay_ms, _LONGEST_POLL_MS)
-            self._polls[key] = self._runtime.after(delay_ms, partial(self.look, key)), delay_ms
+            self._polls[key] = self._runtime.after(delay_ms, partial(self._look_again, key)), delay_ms
 
     def _run_soon(self) -> None:
         def run() -> None:
@@ -226,33 +238,53 @@ class Tiering:
         return partition
 
     def _looking(self, key: TopicPartition, partition: Partition) -> Work:
-        log, now = partition.log, self._runtime.now
         partition.look_at_deletions()
-        waits = _deletable_below(partition) < min(partition.remote.end_offset, log.end_offset)
         # The leader's part comes first, because a full disk can refuse the other one, and only uploads make room.
         leading = self._leading.get(key)
+        waits = leading is not None and self._queue(leading)
         if leading is not None:
-            if leading.needs_upkeep:
-                self._to_keep[leading] = None
-            if (segment := leading.next_segment()) is not None:
-                if leading.is_stable(segment):
-                    self._to_copy[leading] = None
-                else:
-                    waits = True
-            waits |= leading.pauses
-        if waits:
+            leading.publish_forgotten(partial(self.look, key))
+            yield from leading.moving_start(partial(self.look, key))
+        yield from self._deleting(partition)
+        log = partition.log
+        if (
+            waits
+            or _needs_checkpoint(log)
+            or _deletable_below(partition) < min(partition.remote.end_offset, log.end_offset)
+        ):
             self._poll(key)
         else:
             self._polls.pop(key, None)
-        if leading is not None:
-            yield from leading.moving_start(partial(self.look, key))
-        if (start_offset := min(partition.remote.start_offset, _deletable_below(partition))) > log.start_offset:
+
+    def _queue(self, leading: Leading) -> bool:
+        """Let a leader's tasks wait for their turn. Return whether an upload waits for something else."""
+        if leading.needs_upkeep:
+            self._to_keep[leading] = None
+        segment = leading.next_segment()
+        if segment is None or not leading.is_stable(segment):
+            return segment is not None or leading.pauses
+        self._to_copy[leading] = None
+        return False
+
+    def _deleting(self, partition: Partition) -> Work:
+        """Apply the start offset and the local retention to the log of any replica."""
+        log, below = partition.log, _deletable_below(partition)
+        start_offset = min(partition.remote.start_offset, below)
+        if self._disk_is_full and log.segments and below > log.start_offset:
+            start_offset = max(start_offset, log.integrity.segment_of(below).base_offset)
+        if start_offset > log.start_offset:
             log.delete_before(start_offset)
             yield 4 * FILE
-        yield from log.deleting_expired(now, partial(_deletable_below, partition))
-        if not partition.cutting and policy.should_roll(log, now.wall_ms):
-            log.roll(now)
+        if not partition.cutting and policy.should_roll(log, self._runtime.now.wall_ms):
+            log.roll(self._runtime.now)
             yield FILE
+        # Segments leave long before the usual checkpoint. Without one, their deletion would read them all in one step.
+        yield from log.completing_checkpoint()
+        if _needs_checkpoint(log) and not partition.cutting and not self._disk_is_full:
+            yield from log.checkpointing()
+        yield from log.deleting_expired(
+            self._runtime.now, lambda: min(_deletable_below(partition), log.checkpointed_to)
+        )
 
     def _begin_tasks(self) -> None:
         """Partitions take turns, each with one segment."""
@@ -276,6 +308,10 @@ class Tiering:
     def _kept(self, leading: Leading) -> None:
         self._keeping -= 1
         self.look((leading.partition.topic, leading.partition.index))
+
+
+def _needs_checkpoint(log: Log) -> bool:
+    return len(log.segments) > 1 and log.checkpointed_to < log.segments[-1].base_offset
 
 
 def _deletable_below(partition: Partition) -> int:

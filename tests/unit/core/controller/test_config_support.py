@@ -54,10 +54,8 @@ def test_only_the_value_that_asks_for_something_is_refused(config):
             assert rule.reason in BrokerConfig.check({name: value})
 
 
-def test_refused_topic_configs_are_refused_at_the_creation():
-    world = WholeBroker()
-    refused = [one.name for one in definitions.topic().values() if one.effect is Effect.REFUSED]
-    assert {world.controller.create_topic("a", 1, {name: "true"}) for name in refused} == {ErrorCode.INVALID_CONFIG}
+def test_no_topic_config_has_a_rule_because_the_creation_would_not_apply_it():
+    assert [one.name for one in definitions.topic().values() if one.rule] == []
 
 
 @pytest.mark.parametrize(

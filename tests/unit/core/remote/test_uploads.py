@@ -4,6 +4,7 @@ import pytest
 
 from support.stepper import WALL_MS
 from support.tiered_world import TOPIC, TieredWorld, value_of
+from tautolog.core.disk_state import DiskProblem, Kind
 from tautolog.core.log.aborted import Aborted
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.metadata.publisher import Metadata
@@ -197,3 +198,24 @@ def test_snapshot_has_the_remote_segments():
     finish(restored.restoring(list(world.broker.metadata.snapshot()), 1))
     assert restored.image.partition(TOPIC, 0).remote == world.partition.remote
     assert (len(world.partition.remote.segments), world.partition.remote.segments[0].newest_ms) == (51, WALL_MS)
+
+
+def test_full_disk_gives_up_only_its_copies():
+    world = TieredWorld().create_tiered({"local.retention.bytes": "-2"})
+    world.write(7)
+    world.uploaded(6)
+    world.store.fails = lambda _request: True
+    world.write(6)
+    world.processes[1].step(lambda _now: world.broker.disk.change(DiskProblem(Kind.FULL, "it is full")))
+    world.run(50)
+    assert (world.partition.log_start_offset, world.partition.log.start_offset) == (0, 6)
+
+
+def test_deletion_does_not_read_the_segments_for_their_producers(monkeypatch):
+    world = TieredWorld().create_tiered()
+    in_transaction(world, 7)
+    end(world, 7, ControlType.COMMIT)
+    monkeypatch.delattr("tautolog.core.log.log.replay_producers")
+    world.write(9)
+    world.uploaded(9)
+    assert world.partition.log.start_offset >= 9
