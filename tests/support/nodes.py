@@ -135,7 +135,8 @@ class NodeProcess(Stepper):
             case StoreCall():
                 outcome = self.world.store.execute(effect.request, self.instant().wall_ms)
                 self.later(
-                    self.world.rng.randint(1, 9), lambda: self.step(self.node.store_answered, effect.number, outcome)
+                    self.world.rng.randint(1, 9) + self.world.store_delay_ms,
+                    lambda: self.step(self.node.store_answered, effect.number, outcome),
                 )
             case Ready():
                 self.ready = self.kept_data = True
@@ -154,6 +155,7 @@ class Nodes:
         self.slowest_sync_ms = slowest_sync_ms
         self.moved = 0
         self.store = Objects()
+        self.store_delay_ms = 0
         self.processes = {n: kind(self, n) for n in range(1, count + 1)}
         self.voters = self._voters(self.processes)
         self.cut = set()

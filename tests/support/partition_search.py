@@ -65,7 +65,7 @@ class BrokerProcess(Process):
         self._metadata_log = CREATION, *([PartitionChangeRecord(0, TOPIC_ID, leader=leader)] for leader in leaders)
         self._run(Runtime(SimDisk(), NoDelays(), without))
         self._metadata = Metadata()
-        self._replicas = Replicas(self._runtime, self._metadata, BrokerConfig({}), None, node_id=node_id)
+        self._replicas = Replicas(self._runtime, self._metadata, BrokerConfig({}), None, None, node_id=node_id)
         self._metadata.subscribe(self._replicas.changed)
         self._metadata.publish()
         self._seen = -1, 0, 0, ()

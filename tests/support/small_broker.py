@@ -18,6 +18,8 @@ from tautolog.core.partition.replicas import Replicas
 from tautolog.core.ports import Instant
 from tautolog.core.quotas import Quotas
 from tautolog.core.records.record import Record, build
+from tautolog.core.remote.port import ObjectStore
+from tautolog.core.remote.reading import RemoteReads
 from tautolog.sim.disk import SimDisk
 
 START = Instant(1_000, WALL_MS)
@@ -33,7 +35,8 @@ class SmallBroker(PartOfBroker):
         super().__init__(SimDisk() if storage is None else storage, Counting(), now)
         self.config = BrokerConfig(settings or {})
         self.metadata = Metadata()
-        self.replicas = Replicas(self, self.metadata, self.config, None, node_id=self.node_id)
+        remote_reads = RemoteReads(self, self.metadata, self.config, ObjectStore(self, self.config), "cluster")
+        self.replicas = Replicas(self, self.metadata, self.config, None, remote_reads, node_id=self.node_id)
         self.quotas = Quotas(self, self.metadata, self.config)
         self.refused_batches = RefusedBatches()
         self.fetches = Fetches(self, self.metadata, self.config, self.replicas, self.quotas)

@@ -53,6 +53,7 @@ from tautolog.core.quorum.voters import Voters
 from tautolog.core.quotas import Quotas
 from tautolog.core.reloading import reloads
 from tautolog.core.remote.port import ObjectStore
+from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.tiering import Tiering
 from tautolog.core.repair.repairs import Repairs
 from tautolog.core.repair.scrubber import Scrubber
@@ -143,7 +144,8 @@ class Services(Runtime):
             kept_data=kept_data,
             opening=lambda: self.replicas.opening,
         )
-        self.replicas = Replicas(self, self.metadata, config, self.channel, node_id=node_id)
+        remote_reads = RemoteReads(self, self.metadata, config, self.object_store, cluster_id)
+        self.replicas = Replicas(self, self.metadata, config, self.channel, remote_reads, node_id=node_id)
         self.tiering = Tiering(
             self,
             self.metadata,
@@ -174,7 +176,9 @@ class Services(Runtime):
         self._subscribe()
 
     def _share_leader(self, others: BrokerChannel) -> ShareLeader:
-        dead_letters = DeadLetters(self, self.metadata, self.config, others, self.topic_creation)
+        dead_letters = DeadLetters(
+            self, self.metadata, self.config, others, self.topic_creation, self.replicas.remote_reads
+        )
         return ShareLeader(self, self.metadata, self.config, self.replicas, others, dead_letters)
 
     def _subscribe(self) -> None:

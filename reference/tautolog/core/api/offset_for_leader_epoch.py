@@ -35,4 +35,4 @@ def _end_of_epoch(broker: Services, topic: str, wanted: OffsetForLeaderPartition
     partition = broker.replicas.leader(topic, wanted.partition, wanted.current_leader_epoch)
     if isinstance(partition, ErrorCode):
         return EpochEndOffset(partition, wanted.partition)
-    return EpochEndOffset(0, wanted.partition, *partition.log.end_offset_for_epoch(wanted.leader_epoch))
+    return EpochEndOffset(0, wanted.partition, *partition.end_offset_for_epoch(wanted.leader_epoch))

@@ -39,7 +39,7 @@ remote.log.manager.task.interval.ms|works|long|30000|1..|low
 remote.log.manager.task.retry.backoff.ms|unused|long|500|1..|low|static|internal
 remote.log.manager.task.retry.backoff.max.ms|unused|long|30000|1..|low|static|internal
 remote.log.manager.task.retry.jitter|unused|double|0.2|0..0.5|low|static|internal
-remote.log.reader.threads|unused|int|10|1..|medium|cluster
+remote.log.reader.threads|works|int|10|1..|medium|cluster
 remote.log.reader.max.pending.tasks|unused|int|100|1..|medium
 log.local.retention.ms|works|long|-2|-2..|medium|cluster
 log.local.retention.bytes|works|long|-2|-2..|medium|cluster
@@ -48,11 +48,11 @@ log.remote.copy.lag.bytes|works|long|-1|-1..|medium|cluster
 remote.log.manager.copy.max.bytes.per.second|works|long|9223372036854775807|1..|medium|cluster
 remote.log.manager.copy.quota.window.num|unused|int|11|1..|medium
 remote.log.manager.copy.quota.window.size.seconds|unused|int|1|1..|medium
-remote.log.manager.fetch.max.bytes.per.second|unused|long|9223372036854775807|1..|medium|cluster
-remote.log.manager.fetch.quota.window.num|unused|int|11|1..|medium
-remote.log.manager.fetch.quota.window.size.seconds|unused|int|1|1..|medium
-remote.fetch.max.wait.ms|unused|int|500|1..|medium|cluster
-remote.list.offsets.request.timeout.ms|unused|long|30000|1..|medium|cluster
+remote.log.manager.fetch.max.bytes.per.second|works|long|9223372036854775807|1..|medium|cluster
+remote.log.manager.fetch.quota.window.num|works|int|11|1..|medium
+remote.log.manager.fetch.quota.window.size.seconds|works|int|1|1..|medium
+remote.fetch.max.wait.ms|works|int|500|1..|medium|cluster
+remote.list.offsets.request.timeout.ms|works|long|30000|1..|medium|cluster
 broker.id|works|int|-1||high
 message.max.bytes|works|int|1048588|0..|high|cluster
 max.decompressed.message.bytes|works|int|2147483639|1..2147483639|medium|cluster
@@ -416,6 +416,7 @@ log.damage.discard|works|list|||low|cluster|internal
 log.scrub.bytes.per.second|works|long|2097152|0..|low|cluster|internal
 log.scrub.interval.ms|works|long|21600000|1..|low|cluster|internal
 allow.anonymous.listeners|works|list|||medium|static|internal
+remote.read.cache.bytes|works|long|67108864|1..|low|cluster|internal
 remote.storage.url|works|string|~||medium|static|internal
 first.user.name|works|string|~||medium|static|internal
 first.user.password|works|password|~||medium|static|internal

@@ -640,32 +640,42 @@ class Log:
         self.producers.changed |= bool(self._snapshots.offsets)  # the newest snapshot is no longer that of the end
         return self._written.scanning_from(base, snapshot=snapshot)
 
-    def restart_at(self, offset: int, then: Action | None = None) -> None:
+    def prepare_restart(self, offset: int, producers: ProducerStates) -> None:
+        """Save the `producers` of a `restart_at`. This must be durable first, or a power cut could keep the new log without them."""
+        Snapshots(self._storage, self.folder).write(offset, producers)
+
+    def restart_at(self, offset: int, then: Action | None = None, producers: ProducerStates | None = None) -> None:
         """Remove everything.
 
         The log is then empty, and `then` is called when the next append, which begins at `offset`, is allowed.
 
-        An append at or after the old end is allowed at once.
+        An append at or after the old end is allowed at once. `producers` are the states at `offset`, after `prepare_restart`.
         """
+        producers = producers or ProducerStates()
+        kept = [offset] if producers.producers else []
         self._rounds.stop()
         self._planned = None
-        if then is not None:
-            self._cut_mark.set(syncs=2)
         before = self.start_offset, self.high_watermark, self._cleaned_to
-        self.start_offset = self.high_watermark = self._cleaned_to = offset
         try:
-            self._write_checkpoint(self._written.scanning_from(offset, snapshot=-1))
+            if then is not None:
+                self._cut_mark.set(syncs=2)
+            self.start_offset = self.high_watermark = self._cleaned_to = offset
+            self._write_checkpoint(self._written.scanning_from(offset, snapshot=max(kept, default=-1)))
         except StorageError:
             self.start_offset, self.high_watermark, self._cleaned_to = before
+            if (
+                offset > self.end_offset
+            ):  # the old log may grow past this snapshot, which lacks its aborted transactions
+                self._snapshots.remove(kept)
             raise
-        forget = partial(self._snapshots.remove, self._snapshots.offsets)
+        forget = partial(self._snapshots.remove, [one for one in self._snapshots.offsets if one not in kept])
         self._dropped.add(self._segments, forget, at_once=then is not None)
         self._install([])
         self.end_offset = offset
         self.unscanned = 0
         self.epochs = EpochCache()
-        self.producers = ProducerStates()
-        self._snapshots = Snapshots(self._storage, self.folder)
+        self.producers = producers
+        self._snapshots = Snapshots(self._storage, self.folder, kept, max(kept, default=-1))
         if then is not None:
             self._when_durable(partial(self._when_durable, then))  # after the deletion is durable, too
 

@@ -48,7 +48,7 @@ def first_at(
         for _, batch, chunk in segment.walk(max(start_offset, segment.base_offset + older)):
             yield RECORD + bytes_cost(batch.size) + mend(chunk, batch)
             if batch.max_timestamp >= timestamp:
-                found = yield from _search(batch, chunk, start_offset, timestamp, first=True)
+                found = yield from search_batch(batch, chunk, start_offset, timestamp, first=True)
                 if found is not None:
                     return found
     return None
@@ -73,11 +73,11 @@ def newest(segments: Sequence[Segment], start_offset: int) -> Steps[TimestampOff
             yield RECORD + bytes_cost(batch.size) + mend(chunk, batch)
             least = 0 if best is None else best.timestamp + (batch.base_offset > best.offset)
             if batch.max_timestamp >= least:
-                best = (yield from _search(batch, chunk, start_offset, least, first=False)) or best
+                best = (yield from search_batch(batch, chunk, start_offset, least, first=False)) or best
     return best
 
 
-def _search(
+def search_batch(
     batch: Batch, chunk: Buffer, start_offset: int, least: int, *, first: bool
 ) -> Steps[TimestampOffset | None]:
     """Return the `first` record of a batch with at least this timestamp, or else the newest one of them."""

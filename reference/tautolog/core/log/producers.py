@@ -13,7 +13,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import OrderedDict, deque
 from collections.abc import Set as AbstractSet
-from itertools import starmap
+from itertools import starmap, takewhile
 from struct import Struct, error
 from typing import Final, NamedTuple
 
@@ -237,6 +237,11 @@ class ProducerStates:
         stable = min(high_watermark, self._ended[0][1]) if self._ended else high_watermark
         return min(stable, next(iter(self._open.values()))) if self._open else stable
 
+    def open_below(self, offset: int) -> list[Producer]:
+        """Return the producers whose open transaction has begun below `offset`."""
+        begun = takewhile(lambda producer_id: self._open[producer_id] < offset, self._open)
+        return [self.producers[producer_id] for producer_id in begun]
+
     def keep_uncommitted_ends(self, before: ProducerStates, end_offset: int) -> None:
         """These states replace `before` after a truncation. A snapshot does not say which of its markers may be uncommitted."""
         self._ended = deque(ended for ended in before._ended if ended[0] < end_offset)
@@ -302,9 +307,9 @@ class ProducerStates:
         self.clear()
         self.changed = False
         try:
-            version, crc, count = _HEADER.unpack_from(content)
-            if version != _VERSION or crc != crc32c(memoryview(content)[_CRC_COVERS:]):
+            if not is_intact(content):
                 return False
+            _, _, count = _HEADER.unpack_from(content)
             position = _HEADER.size
             for _ in range(count):
                 self._load_entry(*_ENTRY.unpack_from(content, position))
@@ -376,12 +381,20 @@ def follows(batch: Batch, earlier: Batch) -> bool:
     )
 
 
+def is_intact(content: Buffer) -> bool:
+    """Whether a snapshot has a known version and the right checksum."""
+    if len(content) < _HEADER.size:
+        return False
+    version, crc, _ = _HEADER.unpack_from(content)
+    return bool(version == _VERSION and crc == crc32c(memoryview(content)[_CRC_COVERS:]))
+
+
 def without_aborted(content: Buffer, markers: AbstractSet[int]) -> bytes | None:
     """Return a snapshot without the aborted transactions that end at `markers`. None if it has none at all, or is damaged."""
     try:
-        version, crc, count = _HEADER.unpack_from(content)
-        if version != _VERSION or crc != crc32c(memoryview(content)[_CRC_COVERS:]):
+        if not is_intact(content):
             return None
+        _, _, count = _HEADER.unpack_from(content)
         end = _HEADER.size + count * _ENTRY.size
         end += _COUNT.size + _COUNT.unpack_from(content, end)[0] * _OLDER.size
         aborted = _ABORTED.iter_unpack(content[end + _COUNT.size :])

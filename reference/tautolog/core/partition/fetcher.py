@@ -12,6 +12,7 @@ A partition that waits for the throttle leaves the session, so the fetches of th
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final, cast
 
@@ -59,7 +60,10 @@ GONE_MS: Final = 2000
 
 
 class Fetcher:
-    """Copies partitions from one leader. `follow` and `leave` change the set of partitions."""
+    """Copies partitions from one leader. `follow` and `leave` change the set of partitions.
+
+    `restart` lets a partition continue after its remote segments, and then follows it again.
+    """
 
     def __init__(
         self,
@@ -67,6 +71,7 @@ class Fetcher:
         metadata: Metadata,
         config: BrokerConfig,
         throttle: Throttle,
+        restart: Callable[[Partition], None],
         *,
         node_id: int,
         leader_id: int,
@@ -86,6 +91,7 @@ class Fetcher:
         self._failing: set[TopicIdPartition] = set()
         """The partitions whose last append has failed. Only the first failure is logged."""
         self._throttle = throttle
+        self._restart = restart
         self._lagging: dict[TopicIdPartition, None] = {}
         """The partitions that may lack committed records. The one that got records last is at the end, so they take turns."""
         self._held: dict[TopicIdPartition, None] = {}
@@ -380,7 +386,12 @@ class Fetcher:
             return
         reason = f"{error.name} for {partition.log.folder} at offset {partition.log.end_offset}"
         self._no_progress((partition.topic_id, partition.index), reason)
-        self._later(partition, RETRY_MS)
+        # If the log seems to continue the remote segments, the metadata of this broker does not have the last of them yet.
+        if error is ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE and not partition.continues_remote():
+            self._restart(partition)
+            self._later(partition, self._config.get_int("replica.fetch.backoff.ms"))
+        else:
+            self._later(partition, RETRY_MS)
 
     def _no_progress(self, key: TopicIdPartition | None, reason: str) -> None:
         """Warn if the fetches, or those of one partition, have failed for some time."""

@@ -3,6 +3,9 @@
 A fetch waits until there are `min_bytes` of new records, until a partition changes its leader or is deleted, or
 until `max_wait_ms` have passed. Then all partitions are read again. A fetch with an error gets its answer
 immediately. Its fetch session stays when its connection ends, until it is evicted.
+
+Records from the object store end the wait when they arrive, as in Kafka. A fetch that has no other records waits for them for at least
+`remote.fetch.max.wait.ms`. It never delays local records: the next fetch gets the remote ones.
 """
 
 from __future__ import annotations
@@ -28,7 +31,7 @@ from tautolog.core.partition.reads import at_end, is_at_end, read_partition
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
 from tautolog.core.partition.sessions import Asked, Found, Sessions, Wanted
-from tautolog.core.partition.waiting import WaitingFetches
+from tautolog.core.partition.waiting import WaitingFetches, Watched
 from tautolog.core.quotas import CONSUMED, Quotas
 from tautolog.core.runtime import Runtime
 
@@ -38,6 +41,7 @@ BY_RACK: Final = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 NO_REPLICA: Final = -1
 LARGEST_ANSWER: Final = 64 << 20
 """The records in one answer, whatever `fetch.max.bytes` allows. Only a single batch may be larger."""
+REMOTE_WAIT: Final = "remote.fetch.max.wait.ms"
 _FOLLOWERS_SINCE: Final = 11
 _NAMES_LEADER: Final = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
 
@@ -53,11 +57,14 @@ class Fetch:
         "client_id",
         "committed",
         "counts",
+        "deadlines_ms",
         "erroneous",
         "follow_ups",
         "found",
+        "loading",
         "max_bytes",
         "may_use",
+        "min_bytes",
         "peer",
         "rack",
         "replica_id",
@@ -86,6 +93,11 @@ class Fetch:
         """For metrics: the topic id, the bytes and the offsets of each read."""
         self.follow_ups: list[tuple[Log, int, int, int]] = []
         """The reads that the next fetch of this consumer will probably ask for."""
+        self.loading: list[Watched] = []
+        """The reads from the object store that this fetch needs."""
+        self.min_bytes = 0
+        self.deadlines_ms = 0, 0
+        """When it came, and when its `max_wait_ms` ends."""
         self.size = 0
         self.urgent = False
 
@@ -120,24 +132,28 @@ class Fetches:
         fetch.rack = body.rack_id
         self._resolve(fetch)
         self._read(fetch)
-        lacking = min(body.min_bytes, max_bytes) - fetch.size
-        if fetch.urgent or lacking <= 0 or body.max_wait_ms <= 0 or not fetch.wanted:
-            return self._answer(fetch)
+        fetch.min_bytes, fetch.deadlines_ms = min(body.min_bytes, max_bytes), (now_ms, now_ms + body.max_wait_ms)
+        return None if self._waits(fetch, request.token) else self._answer(fetch)
+
+    def _waits(self, fetch: Fetch, token: Token) -> bool:
+        """Let a fetch wait after its `_read`, unless its answer is due."""
+        lacking, (came_ms, deadline_ms) = fetch.min_bytes - fetch.size, fetch.deadlines_ms
+        if fetch.loading and not fetch.size:  # or a client that never waits would ask without a pause
+            lacking, deadline_ms = max(lacking, 1), max(deadline_ms, came_ms + self._config.get_int(REMOTE_WAIT))
+        if fetch.urgent or lacking <= 0 or deadline_ms <= self._runtime.now.monotonic_ms or not fetch.wanted:
+            return False
         waiting = self.waiting.add(
-            fetch,
-            peer.connection,
-            request.token,
-            lacking=lacking,
-            committed=fetch.committed,
-            deadline_ms=now_ms + body.max_wait_ms,
+            fetch, fetch.peer.connection, token, lacking=lacking, committed=fetch.committed, deadline_ms=deadline_ms
         )
+        for watched in fetch.loading:
+            waiting.wait_for(watched)
         partitions = self._replicas.partitions
         taken = {wanted: len(data.records) for wanted, data in fetch.found if data.records}
         for wanted in fetch.wanted:
             room = wanted.request.partition_max_bytes - (taken.get(wanted, 0) if taken else 0)
             waiting.watch(partitions[wanted.topic or "", wanted.index], room)
         fetch.found = []  # holds no records while it waits
-        return None
+        return True
 
     def _finish(self, fetch: Fetch, _: int, token: Token) -> None:
         """Answer a fetch that waited. The client may have lost a permission in this time."""
@@ -145,7 +161,9 @@ class Fetches:
             fetch.wanted, fetch.erroneous = [], []
             self._resolve(fetch)
         self._read(fetch)
-        self._runtime.reply(token, self._answer(fetch))
+        # An index has arrived, for example, and its batches come next.
+        if not (fetch.loading and not fetch.size and self._waits(fetch, token)):
+            self._runtime.reply(token, self._answer(fetch))
 
     def _resolve(self, fetch: Fetch) -> None:
         """Separate known partitions from unknown and forbidden ones, and find the topics of topic ids."""
@@ -180,6 +198,7 @@ class Fetches:
         found = fetch.found = []
         fetch.counts.clear()
         fetch.follow_ups.clear()
+        fetch.loading.clear()
         plain = fetch.replica_id < 0 and not fetch.rack
         for wanted in fetch.wanted:
             request = wanted.request
@@ -197,6 +216,8 @@ class Fetches:
                     partition,
                     request,
                     0 if reader >= 0 else limit,
+                    self._replicas.remote_reads,
+                    fetch.loading,
                     at_least_one=at_least_one and reader < 0,
                     committed=fetch.committed,
                     replica_id=fetch.replica_id,
@@ -222,9 +243,13 @@ class Fetches:
     def _note_read(self, fetch: Fetch, partition: Partition, request: FetchPartition, data: PartitionData) -> None:
         """Keep what `_answer` needs to know of the last read of this partition's log."""
         log, size, limit = partition.log, len(data.records or b""), request.partition_max_bytes
+        is_old = request.fetch_offset < log.start_offset
         if self._runtime.traffic is not None:
-            fetch.counts.append((partition.topic_id, size, log.read_end - request.fetch_offset))
-        if read_ahead.SMALLEST <= size <= limit <= read_ahead.LARGEST:
+            read_end = self._replicas.remote_reads.read_end if is_old else log.read_end
+            fetch.counts.append((partition.topic_id, size, max(read_end - request.fetch_offset, 0)))
+        if is_old:
+            fetch.urgent = True  # more records follow, and no append would announce them
+        elif read_ahead.SMALLEST <= size <= limit <= read_ahead.LARGEST:
             end = data.last_stable_offset if fetch.committed else data.high_watermark
             # A consumer near the end would get more with its own read.
             if end - log.read_end >= log.read_end - request.fetch_offset:
@@ -240,7 +265,7 @@ class Fetches:
                 continue
             partition = partitions[wanted.topic or "", wanted.index]
             log = partition.log
-            if wanted.high_watermark != log.high_watermark or wanted.log_start_offset != log.start_offset:
+            if wanted.high_watermark != log.high_watermark or wanted.log_start_offset != partition.log_start_offset:
                 found.append((wanted, at_end(partition, committed=fetch.committed)))
         return found
 

@@ -313,7 +313,7 @@ class Followers:
                 0,
                 partition.high_watermark,
                 -1,
-                partition.log.start_offset,
+                partition.log_start_offset,
                 NO_DIVERGENCE,
                 NO_LEADER,
                 NO_SNAPSHOT,

@@ -280,6 +280,38 @@ class Partition:
         stable = log.producers.last_stable_offset(log.high_watermark)
         return stable if stable > log.start_offset else log.start_offset  # noqa: FURB136  # `max` is slower
 
+    def epoch_at(self, offset: int) -> int:
+        """Return the leader epoch of the local or remote record at `offset`, or -1."""
+        return self.remote.epoch_at(offset) if offset < self.log.start_offset else self.log.epochs.epoch_at(offset)
+
+    def end_offset_for_epoch(self, epoch: int) -> tuple[int, int]:
+        """`Log.end_offset_for_epoch`, which also knows the epochs of the remote records."""
+        log, last = self.log, self.remote.last_epoch
+        if 0 <= epoch < last:
+            return self.remote.end_offset_for(epoch)
+        found, end_offset = log.end_offset_for_epoch(epoch)
+        only_remote = end_offset == log.start_offset or (end_offset < 0 and epoch == last)
+        if 0 <= last <= epoch and only_remote and log.epochs.epoch_at(log.start_offset) != found:
+            return last, log.start_offset
+        return found, end_offset
+
+    def continues_remote(self) -> bool:
+        """Whether the log reaches the end of the remote segments, and has their history there. True if the topic is not tiered."""
+        log, end_offset, epoch = self.log, self.remote.end_offset, self.remote.last_epoch
+        if log.end_offset < end_offset:
+            return False
+        if epoch < 0 or log.start_offset == log.end_offset == end_offset:
+            return True
+        if log.start_offset >= end_offset:
+            return log.start_offset > end_offset or not 0 <= log.epochs.epoch_at(end_offset) < epoch
+        if log.epochs.epoch_at(end_offset - 1) == epoch:
+            return True
+        try:  # if the topic was once compacted, this replica may never have had that batch
+            batch = log.batch_at(end_offset - 1)
+        except StorageError:
+            return False
+        return batch is not None and batch.base_offset >= end_offset and batch.leader_epoch >= epoch
+
     def advance_high_watermark(self) -> None:
         """Raise the high watermark to the offset that each in-sync replica has reached. It never decreases."""
         offset = self.log.end_offset if self.flushes is None else self.flushed_offset
@@ -360,12 +392,17 @@ class Partition:
         if node_id not in self.replicas:
             return failed(self.index, ErrorCode.UNKNOWN_LEADER_EPOCH)
         log, offset = self.log, wanted.fetch_offset
-        if offset < log.start_offset:
+        has_older = 0 <= wanted.log_start_offset < offset == log.start_offset
+        if offset <= log.start_offset and self.remote.start_offset < log.start_offset <= self.remote.end_offset:
+            # The store has the record before this log, so the follower can compare with it, or continue at the remote end.
+            differs = wanted.last_fetched_epoch not in {NO_EPOCH, self.remote.epoch_at(offset - 1)}
+            if offset < log.start_offset or (has_older and differs):
+                return failed(self.index, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE)
+        elif offset < log.start_offset:
             answer = failed(self.index, ErrorCode.OFFSET_OUT_OF_RANGE)
             answer.log_start_offset = log.start_offset
             return answer
-        has_older = 0 <= wanted.log_start_offset < offset == log.start_offset
-        if has_older and wanted.last_fetched_epoch not in {NO_EPOCH, log.epochs.epoch_at(offset)}:
+        elif has_older and wanted.last_fetched_epoch not in {NO_EPOCH, log.epochs.epoch_at(offset)}:
             # This log has deleted all that the follower's records could be compared with. They may never have been committed, so
             # the follower must remove them before its position counts. The answer has no high watermark.
             answer = failed(self.index, ErrorCode.NONE)

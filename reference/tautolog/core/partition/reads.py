@@ -1,4 +1,7 @@
-"""Answers one partition of a consumer's fetch: checks the position, and reads the committed records after it."""
+"""Answers one partition of a consumer's fetch: checks the position, and reads the committed records after it.
+
+Records below the local log come from the object store. Until they have arrived, the answer has no records, and the caller may wait.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +11,11 @@ from tautolog.core.messages._base import Buffer
 from tautolog.core.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition, PartitionData
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
+from tautolog.core.partition.waiting import Watched
 from tautolog.core.ports import StorageError
 from tautolog.core.records.batch import HEADER_SIZE, parse
+from tautolog.core.remote.cache import NotLoaded, Unreadable
+from tautolog.core.remote.reading import Read, RemoteReads
 
 
 def is_at_end(partition: Partition, wanted: FetchPartition) -> bool:
@@ -25,7 +31,7 @@ def is_at_end(partition: Partition, wanted: FetchPartition) -> bool:
 def at_end(partition: Partition, *, committed: bool) -> PartitionData:
     """Return the result of `read_partition` if `is_at_end`."""
     log = partition.log
-    offsets = log.high_watermark, partition.last_stable_offset, log.start_offset
+    offsets = log.high_watermark, partition.last_stable_offset, partition.log_start_offset
     return PartitionData(
         partition.index, 0, *offsets, NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, [] if committed else None, -1, b""
     )
@@ -35,6 +41,8 @@ def read_partition(
     partition: Partition,
     wanted: FetchPartition,
     max_bytes: int,
+    remote: RemoteReads,
+    loading: list[Watched],
     *,
     at_least_one: bool,
     committed: bool,
@@ -45,35 +53,41 @@ def read_partition(
 
     With `at_least_one`, the first batch may be larger. `committed` means the isolation level read_committed. A
     `replica_id` of 0 or more is a follower. With `from_follower`, a consumer may read here although another
-    broker is the leader (KIP-392).
+    broker is the leader (KIP-392). If the records must come from `remote` first, `loading` gets what to wait for.
     """
     log = partition.log
-    offset = wanted.fetch_offset
+    offset, start_offset = wanted.fetch_offset, partition.log_start_offset
     if wanted.current_leader_epoch >= 0 and (error := partition.check_epoch(wanted.current_leader_epoch)):
         return failed(partition.index, error)
     if replica_id >= 0 and (replica_id == partition.leader or replica_id not in partition.replicas):
         known = wanted.current_leader_epoch >= 0
         return failed(partition.index, ErrorCode.UNKNOWN_LEADER_EPOCH if known else ErrorCode.NOT_LEADER_OR_FOLLOWER)
-    if not partition.leads and not from_follower:
+    if not partition.leads and not (from_follower and _may_serve(partition, offset)):
         return failed(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
     diverging = NO_DIVERGENCE
     if wanted.last_fetched_epoch >= 0:
-        epoch, end = log.end_offset_for_epoch(wanted.last_fetched_epoch)
-        if end < 0 or offset < log.start_offset:
+        epoch, end = partition.end_offset_for_epoch(wanted.last_fetched_epoch)
+        if end < 0 or offset < start_offset:
             return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
         if epoch < wanted.last_fetched_epoch or end < offset:
             diverging = EpochEndOffset(epoch, end)
-    if diverging is NO_DIVERGENCE and not log.start_offset <= offset <= log.end_offset:
+    if diverging is NO_DIVERGENCE and not start_offset <= offset <= log.end_offset:
         return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
     high_watermark = log.high_watermark
     stable = partition.last_stable_offset
     records: Buffer = b""
     aborted: list[AbortedTransaction] | None = [] if committed else None
+    old: Read | None = None
     end = stable if committed else high_watermark
     if offset < end and diverging is NO_DIVERGENCE and (at_least_one or max_bytes >= HEADER_SIZE):
         try:
-            records = log.read(offset, max_bytes, end, at_least_one=at_least_one)
-        except DamagedData:  # the repair reports it once, and clients try again
+            if offset < log.start_offset:
+                old = remote.read(partition, offset, max_bytes, end, at_least_one=at_least_one)
+            if old is None:
+                records = log.read(max(offset, log.start_offset), max_bytes, end, at_least_one=at_least_one)
+        except NotLoaded as missing:
+            loading.append(missing.entry)
+        except (DamagedData, Unreadable):  # both are reported once, and clients try again
             return failed(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
         except StorageError as failure:
             partition.report(
@@ -83,12 +97,16 @@ def read_partition(
         if aborted is not None and records and log.producers.aborted:
             ended = log.producers.aborted_between(parse(records).base_offset, log.read_end)
             aborted = [AbortedTransaction(one.producer_id, one.first_offset) for one in ended]
+        elif old is not None:
+            records = old.records
+            if aborted is not None:
+                aborted = [AbortedTransaction(one.producer_id, one.first_offset) for one in old.aborted]
     return PartitionData(
         partition.index,
         0,
         high_watermark,
         stable,
-        log.start_offset,
+        start_offset,
         diverging,
         NO_LEADER,
         NO_SNAPSHOT,
@@ -96,3 +114,15 @@ def read_partition(
         -1,
         records,
     )
+
+
+def _may_serve(partition: Partition, offset: int) -> bool:
+    """Whether a replica that does not lead knows what is at this offset.
+
+    Its metadata may lack the last remote segments. Or it waits for its restart, perhaps as the next leader, and OFFSET_OUT_OF_RANGE would
+    make the consumer skip records.
+    """
+    remote, log = partition.remote, partition.log
+    if remote.start_offset < 0:
+        return not (log.config.remote_storage_enable and offset < log.start_offset)
+    return not remote.end_offset <= offset < log.start_offset and partition.continues_remote()

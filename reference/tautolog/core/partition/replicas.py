@@ -23,6 +23,7 @@ from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
 from tautolog.core.log.work import RecoveryWork
+from tautolog.core.metadata import image
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.metadata.publisher import Changes, Metadata
@@ -33,6 +34,9 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replication import Replication
 from tautolog.core.partition.turns import Turns
 from tautolog.core.ports import StorageError, SyncFailed
+from tautolog.core.remote.reading import RemoteReads
+from tautolog.core.remote.restarting import Restarts
+from tautolog.core.remote.searching import Searches
 from tautolog.core.runtime import Runtime
 from tautolog.core.situations import Situation
 from tautolog.core.slices import ENTRY, FILE, RECORD, Job, Work
@@ -53,6 +57,7 @@ class Replicas:
         metadata: Metadata,
         config: BrokerConfig,
         channel: ControllerChannel,
+        remote_reads: RemoteReads,
         *,
         node_id: int,
     ) -> None:
@@ -77,7 +82,12 @@ class Replicas:
         """The partitions that are set aside, each with the work that has failed: `OPENING`, or a task of `maintenance`."""
         self._maintenance = Maintenance(runtime, config, self.partitions, self._work, self.set_aside, self.reload)
         self.turns = Turns(runtime)
-        self.replication = Replication(runtime, channel, metadata, config, self.partitions, node_id=node_id)
+        self.remote_reads = remote_reads
+        self.searches = Searches(runtime, remote_reads)
+        self.restarts = Restarts(runtime, remote_reads, self._state_of, self._leave, self._place_again)
+        self.replication = Replication(
+            runtime, channel, metadata, config, self.partitions, self.restarts.begin, node_id=node_id
+        )
 
     @property
     def opening(self) -> bool:
@@ -147,10 +157,28 @@ class Replicas:
         if self._node_id not in state.replicas:
             self._delete(topic, index)
         elif (partition := self.partitions.get(key)) is not None:
-            partition.update(state, self._runtime.now, self._runtime.without)
-            self.replication.placed(partition)
+            self._place(partition, state)
         else:
             self._unopened.setdefault(key)
+
+    def _place(self, partition: Partition, state: image.Partition) -> None:
+        if not self.restarts.holds_back(partition, state):
+            partition.update(state, self._runtime.now, self._runtime.without)
+            self.replication.placed(partition)
+
+    def _state_of(self, partition: Partition) -> image.Partition | None:
+        topic = self._metadata.image.by_id.get(partition.topic_id)
+        if topic is None or self.partitions.get((partition.topic, partition.index)) is not partition:
+            return None
+        return topic.partitions[partition.index]
+
+    def _leave(self, partition: Partition) -> None:
+        self.replication.removed(partition)
+
+    def _place_again(self, partition: Partition) -> None:
+        """A restart has ended. The other parts of the broker must hear of a leader that has waited for it."""
+        self._leave(partition)
+        self._metadata.repeat(partition.topic_id, partition.index)
 
     # opening
 
@@ -195,8 +223,7 @@ class Replicas:
         if self.set_aside.pop(key, None) is not None:
             runtime.report("info", f"{topic.name}-{index} is open again")
         self._flush_as_configured(partition)
-        partition.update(state, runtime.now, runtime.without)
-        self.replication.placed(partition)
+        self._place(partition, state)
         if topic.name in INTERNAL and not self._changing:  # its coordinator has heard of it when it was not open yet
             runtime.after(0, partial(self._metadata.repeat, topic.topic_id, index))
 

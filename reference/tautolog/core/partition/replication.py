@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
@@ -30,9 +30,11 @@ class Replication:
         metadata: Metadata,
         config: BrokerConfig,
         partitions: Mapping[TopicPartition, Partition],
+        restart: Callable[[Partition], None],
         *,
         node_id: int,
     ) -> None:
+        self._restart = restart
         self._runtime = runtime
         self._metadata = metadata
         self._config = config
@@ -114,6 +116,7 @@ class Replication:
                 self._metadata,
                 self._config,
                 self._copying,
+                self._restart,
                 node_id=self._node_id,
                 leader_id=leader_id,
             )

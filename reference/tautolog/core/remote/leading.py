@@ -110,7 +110,7 @@ class Leading:
         if "move" in self._tasks:
             return
         offset = partition.wanted_start
-        if policy.continues(log, partition.remote):
+        if partition.continues_remote():
             retained = yield from policy.retained_from(log, partition.remote, self._runtime.now.wall_ms)
             offset = max(offset, retained if retained <= log.high_watermark else -1)
         if partition.remote.start_offset < 0 and offset <= log.start_offset:
@@ -137,7 +137,7 @@ class Leading:
             or self.pauses
             or log.config.remote_log_copy_disable
             or partition.cutting
-            or not policy.continues(log, remote)
+            or not partition.continues_remote()
             or (not remote.segments and 0 <= remote.start_offset < log.start_offset)  # the start moves first
             or self._may_find_forgotten()
             or (remote.segments and self.findings is not None and self.findings.has_none)

@@ -40,11 +40,6 @@ def agrees(log: Log, remote: RemoteLog) -> bool:
     return last < log.start_offset or remote.epoch_at(last) in {NO_EPOCH, log.epochs.epoch_at(last)}
 
 
-def continues(log: Log, remote: RemoteLog) -> bool:
-    """Whether the next remote segment can come from this log."""
-    return log.end_offset >= remote.end_offset and agrees(log, remote)
-
-
 def next_segment(log: Log, remote: RemoteLog) -> Segment | None:
     """Return the local segment with the first batch that is not in the store, if it gets no more batches."""
     offset = max(remote.end_offset, log.start_offset)

@@ -114,6 +114,14 @@ class RemoteLog:
             return NO_EPOCH
         return next(start.epoch for start in reversed(segment.epochs) if start.offset <= offset)
 
+    def end_offset_for(self, epoch: int) -> tuple[int, int]:
+        """`EpochCache.end_offset_for`, for an epoch below `last_epoch`."""
+        place = bisect_right(self.segments, epoch, key=lambda segment: segment.epochs[-1].epoch)
+        starts = [start for segment in self.segments[max(place - 1, 0) : place + 1] for start in segment.epochs]
+        later = bisect_right(starts, epoch, key=attrgetter("epoch"))
+        end_offset = max(starts[later].offset, self.start_offset)
+        return (starts[later - 1].epoch if end_offset > self.start_offset and later else epoch), end_offset
+
     def extend(self, segments: list[RemoteSegment]) -> None:
         """Add segments that continue the list."""
         self.segments += segments

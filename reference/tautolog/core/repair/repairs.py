@@ -196,9 +196,19 @@ class Repairs:
                 obstacles.append(f"broker {node_id} {obstacle}")
             if not integrity.unrepaired:
                 return
+        self._leave_to_the_store(case)
         case.obstacle = f"there is no good copy: {', '.join(obstacles) or 'the partition has no other replica'}"
         while integrity.unrepaired and set(self._config.get_list(DISCARD)).issuperset(_names(case)):
             yield from self._discarding(case)
+
+    def _leave_to_the_store(self, case: _Case) -> None:
+        """Delete the local records up to damage that is in remote segments. The other replicas may have deleted theirs long ago."""
+        partition, log = case.partition, case.log
+        remote_end = partition.remote.end_offset
+        ends = [damage.end.offset for damage in log.integrity.unrepaired if damage.start.offset < remote_end]
+        if ends and not partition.cutting and partition.continues_remote():
+            log.delete_before(min(ends[-1], remote_end))
+            case.version = log.version
 
     def _discarding(self, case: _Case) -> Repairing[None]:
         segment, replacement = case.log.integrity.unrepaired[0].segment, self._replacement(case)

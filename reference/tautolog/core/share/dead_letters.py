@@ -24,9 +24,11 @@ from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Outcome
 from tautolog.core.partition.partition import Partition
 from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import Batch
+from tautolog.core.records.batch import Batch, parse
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Record, batch_records, build
+from tautolog.core.remote.cache import NotLoaded
+from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.runtime import Runtime
 from tautolog.core.share.in_flight import Undeliverable
 from tautolog.core.topic_creation import TopicCreation
@@ -57,8 +59,15 @@ class DeadLetters:
     """Writes the dead letters of the share-partitions that one broker leads."""
 
     def __init__(
-        self, runtime: Runtime, metadata: Metadata, config: BrokerConfig, channel: BrokerChannel, topics: TopicCreation
+        self,
+        runtime: Runtime,
+        metadata: Metadata,
+        config: BrokerConfig,
+        channel: BrokerChannel,
+        topics: TopicCreation,
+        remote: RemoteReads,
     ) -> None:
+        self._remote = remote
         self._runtime = runtime
         self._metadata = metadata
         self._config = config
@@ -92,7 +101,13 @@ class DeadLetters:
                 self._runtime.report("warning", f"{about} wait for {name}: {problem or error.name}")
             then(None if error and error not in _PERMANENT else offset)
 
-        topic = self._metadata.image.topics.get(name)
+        def again() -> None:
+            if source.leads and source.leader_epoch == epoch:
+                self.write(group_id, source, runs, then)
+            else:
+                then(None)
+
+        topic, epoch = self._metadata.image.topics.get(name), source.leader_epoch
         if not name:
             then(last)
         elif problem := self._refusal(name):
@@ -102,6 +117,9 @@ class DeadLetters:
         else:
             try:
                 letters, last = self._letters(group_id, source, runs)
+            except NotLoaded as missing:
+                missing.entry.then.append(again)
+                return
             except (StorageError, RecordsError) as error:
                 ended(last, ErrorCode.KAFKA_STORAGE_ERROR, str(error))
                 return
@@ -128,7 +146,12 @@ class DeadLetters:
         assert isinstance(largest, int)
         letters: list[Record] = []
         size = 0
-        for run, record in _records(source, runs):
+        for found in _records(source, runs, self._remote):
+            if isinstance(found, NotLoaded):
+                if letters:  # so that the cache need not hold all of their batches at once
+                    return letters, letters[-1].offset
+                raise found
+            run, record = found
             about = {
                 "topic": source.topic,
                 "partition": source.index,
@@ -161,12 +184,21 @@ class DeadLetters:
         self._channel.send(topic.partitions[index].leader, CHANNEL, *PRODUCE, body, answered, timeout_ms=TIMEOUT_MS)
 
 
-def _records(source: Partition, runs: Sequence[Undeliverable]) -> Iterator[tuple[Undeliverable, Record]]:
-    """The records that the log has at these offsets. Each batch is read once. Markers of transactions are left out."""
+def _records(
+    source: Partition, runs: Sequence[Undeliverable], remote: RemoteReads
+) -> Iterator[tuple[Undeliverable, Record] | NotLoaded]:
+    """The records that the log has at these offsets. Each batch is read once. Markers of transactions are left out.
+
+    They end with `NotLoaded` if the next batch must come from the object store.
+    """
     last_offsets = [run.last_offset for run in runs]
     read_to = source.log_start_offset
     while (at := bisect_left(last_offsets, read_to)) < len(runs):
-        found = next(source.log.batches(max(read_to, runs[at].first_offset)), None)
+        try:
+            found = _batch_at(source, max(read_to, runs[at].first_offset), remote)
+        except NotLoaded as missing:
+            yield missing
+            return
         if found is None:
             return
         batch, chunk = found
@@ -177,6 +209,14 @@ def _records(source: Partition, runs: Sequence[Undeliverable]) -> Iterator[tuple
             run = runs[bisect_left(last_offsets, record.offset)]
             if run.first_offset <= record.offset:
                 yield run, record
+
+
+def _batch_at(source: Partition, offset: int, remote: RemoteReads) -> tuple[Batch, Buffer] | None:
+    log = source.log
+    old = remote.read(source, offset, 0, log.end_offset, at_least_one=True) if offset < log.start_offset else None
+    if old is not None and old.records:
+        return parse(old.records), old.records
+    return next(log.batches(max(offset, log.start_offset)), None)
 
 
 def _decoded(chunk: Buffer, batch: Batch) -> Iterator[Record]:

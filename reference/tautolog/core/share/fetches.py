@@ -23,9 +23,10 @@ from tautolog.core.metadata import features
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import MayUse, Peer, Request, Token
 from tautolog.core.partition.reads import read_partition
-from tautolog.core.partition.waiting import WaitingFetches
+from tautolog.core.partition.waiting import WaitingFetches, Watched
 from tautolog.core.quotas import CONSUMED, Quotas
 from tautolog.core.records.batch import batches
+from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.runtime import Runtime
 from tautolog.core.share import in_flight
 from tautolog.core.share.acknowledgements import Result, Results, acknowledge
@@ -53,6 +54,8 @@ class ShareFetch:
     committed: bool
     forbidden: Callable[[bytes], bool]
     data: dict[TopicIdPartition, fetching.PartitionData] = attrs.field(factory=dict)
+    loading: list[Watched] = attrs.field(factory=list)
+    """The reads from the object store that this fetch needs."""
 
 
 class ShareFetches:
@@ -186,6 +189,7 @@ class ShareFetches:
             return
         found: list[SharePartition] = []
         fetch.data.clear()
+        fetch.loading.clear()
         for partition in session.wanted:
             if fetch.forbidden(partition[0]):
                 fetch.data[partition] = fetching.PartitionData(partition[1], ErrorCode.TOPIC_AUTHORIZATION_FAILED)
@@ -196,9 +200,12 @@ class ShareFetches:
             else:
                 fetch.data[partition] = fetching.PartitionData(partition[1], shared)
         late = self._runtime.now.monotonic_ms >= fetch.deadline_ms
-        lacking = min(body.min_bytes, body.max_bytes)
+        lacking, remote = min(body.min_bytes, body.max_bytes), self.leader.remote_reads
         if lacking > 1:
-            lacking -= sum(len(_read(shared, fetch, body.max_bytes).records or b"") for shared in found)
+            for shared in found:
+                size = len(_read(shared, fetch, body.max_bytes, remote).records or b"")
+                # More remote records follow, and no append would announce them.
+                lacking = 0 if size and _is_remote(shared) else lacking - size
         if lacking <= 1 or late or fetch.data:
             self._acquire(fetch, found)
         if fetch.data or late:
@@ -212,6 +219,8 @@ class ShareFetches:
             committed=fetch.committed,
             deadline_ms=fetch.deadline_ms,
         )
+        for watched in fetch.loading:
+            waiting.wait_for(watched)
         for shared in found:
             waiting.wait_for(shared)
             if shared.in_flight is not None and shared.in_flight.next_offset() is not None:
@@ -226,7 +235,7 @@ class ShareFetches:
             state = shared.in_flight
             while state is not None and left > 0 and left_bytes > 0:
                 offset = state.next_offset()
-                data = _read(shared, fetch, left_bytes)
+                data = _read(shared, fetch, left_bytes, self.leader.remote_reads)
                 if data.error_code:
                     fetch.data[partition] = fetching.PartitionData(shared.key.partition, data.error_code)
                 if not data.records:
@@ -304,14 +313,27 @@ class ShareFetches:
         ]
 
 
-def _read(shared: SharePartition, fetch: ShareFetch, max_bytes: int) -> PartitionData:
+def _is_remote(shared: SharePartition) -> bool:
+    offset = None if shared.in_flight is None else shared.in_flight.next_offset()
+    return offset is not None and offset < shared.partition.log.start_offset
+
+
+def _read(shared: SharePartition, fetch: ShareFetch, max_bytes: int, remote: RemoteReads) -> PartitionData:
     """Read from the first record that can be acquired."""
     partition = shared.partition
     offset = None if shared.in_flight is None else shared.in_flight.next_offset()
     if offset is None or offset >= (partition.last_stable_offset if fetch.committed else partition.high_watermark):
         return PartitionData()
     wanted = FetchPartition(partition.index, fetch_offset=offset)
-    return read_partition(partition, wanted, min(max_bytes, READ_BYTES), at_least_one=True, committed=fetch.committed)
+    return read_partition(
+        partition,
+        wanted,
+        min(max_bytes, READ_BYTES),
+        remote,
+        fetch.loading,
+        at_least_one=True,
+        committed=fetch.committed,
+    )
 
 
 def _log_batches(

@@ -26,6 +26,7 @@ from tautolog.core.partition.partition import Partition, WaitingConsumer
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.ports import StorageError
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.remote import searching
 from tautolog.core.runtime import Runtime
 from tautolog.core.share.batches import NO_OFFSET, Batch, Stored, overlay
 from tautolog.core.share.dead_letters import DeadLetters
@@ -105,6 +106,7 @@ class ShareLeader:
         self._metadata = metadata
         self._config = config
         self._replicas = replicas
+        self.remote_reads = replicas.remote_reads
         self._states = States(runtime, metadata, config, channel)
         self._groups: dict[str, dict[Key, SharePartition]] = {}
         self._unused: set[str] = set()
@@ -173,18 +175,8 @@ class ShareLeader:
         elif state.start_offset == NO_OFFSET and not shared.current:  # the log may be deleted or truncated
             shared.error = ErrorCode.NOT_LEADER_OR_FOLLOWER
         elif state.start_offset == NO_OFFSET:
-            # It is stored before the first fetch. Otherwise the next leader could choose a later one, and records would be lost.
-            try:
-                first = state._replace(start_offset=self._first_offset(shared), finished=0)
-            except (StorageError, RecordsError) as problem:
-                name = f"{shared.partition.topic}-{shared.key.partition}"
-                self._runtime.report(
-                    "error", f"share group {shared.key.group_id} finds no start offset in {name}: {problem}"
-                )
-                shared.error = ErrorCode.UNKNOWN_SERVER_ERROR
-            else:
-                self._states.write(shared.key, first, lambda error: self._loaded(shared, error or first))
-                return
+            self._find_first_offset(shared, partial(self._begin_at, shared, state))
+            return
         else:
             shared.state_epoch = state.state_epoch
             shared.in_flight = self.begin(shared, state)
@@ -198,20 +190,48 @@ class ShareLeader:
         in_flight.delete_records(shared.partition.log_start_offset)
         return in_flight
 
-    def _first_offset(self, shared: SharePartition) -> int:
-        """The offset at which a new group begins (`share.auto.offset.reset`)."""
+    def _find_first_offset(self, shared: SharePartition, then: Callable[[int | str], None]) -> None:
+        """Give `then` the offset at which a new group begins (`share.auto.offset.reset`), or the reason why there is none."""
         partition = shared.partition
         reset, _, duration = str(self.setting(shared.key.group_id, "share.auto.offset.reset")).partition(":")
-        if reset == "earliest":
-            return partition.log_start_offset
-        if duration:
-            age_ms = sum(
-                _UNITS_MS[unit] * float(number) for number, unit in re.findall(r"([-\d.]+)([A-Z])", duration.upper())
+        if not duration:
+            then(partition.log_start_offset if reset == "earliest" else partition.high_watermark)
+            return
+        age_ms = sum(
+            _UNITS_MS[unit] * float(number) for number, unit in re.findall(r"([-\d.]+)([A-Z])", duration.upper())
+        )
+        timestamp, end_offset = self._runtime.now.wall_ms - int(age_ms), partition.high_watermark
+
+        def searched(found: searching.Result) -> None:
+            if isinstance(found, ErrorCode):
+                then(f"the search in the object store has ended with {found.name}")
+            else:
+                then(end_offset if found is None else min(found.offset, end_offset))
+
+        try:
+            local = partition.log.lookup_timestamp(timestamp)
+        except (StorageError, RecordsError) as problem:
+            then(str(problem))
+            return
+        if segments := searching.candidates(partition, timestamp, local):
+            search = searching.Search(partition, segments, timestamp, local, searched)
+            self._replicas.searches.add(search, self._config.get_int(searching.TIMEOUT))
+        else:
+            searched(local)
+
+    def _begin_at(self, shared: SharePartition, state: Stored, offset: int | str) -> None:
+        """The start is stored before the first fetch. Otherwise the next leader could choose a later one, and records would be lost."""
+        if not shared.current:
+            self._loaded(shared, ErrorCode.FENCED_LEADER_EPOCH)
+        elif isinstance(offset, str):
+            name = f"{shared.partition.topic}-{shared.key.partition}"
+            self._runtime.report(
+                "error", f"share group {shared.key.group_id} finds no start offset in {name}: {offset}"
             )
-            found = partition.log.lookup_timestamp(self._runtime.now.wall_ms - int(age_ms))
-            if found is not None:
-                return min(found.offset, partition.high_watermark)
-        return partition.high_watermark
+            self._loaded(shared, ErrorCode.UNKNOWN_SERVER_ERROR)
+        else:
+            first = state._replace(start_offset=offset, finished=0)
+            self._states.write(shared.key, first, lambda error: self._loaded(shared, error or first))
 
     def _forget(self, shared: SharePartition) -> None:
         """Forget a share-partition. The next fetch reads its state again."""

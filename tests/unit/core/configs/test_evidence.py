@@ -56,6 +56,17 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
     "disk.reserve.bytes": "unit/net/test_reserve.py::test_config_sets_the_size",
     "disk.stall.timeout.ms": "simulation/core/test_bad_disks.py::test_stall_timeout_is_a_config",
     "errors.deadletterqueue.auto.create.topics.enable": "unit/core/share/test_share_dead_letters.py::test_broker_creates_the_topic_if_it_may",
+    "remote.fetch.max.wait.ms": "unit/core/remote/test_remote_fetches.py::test_fetch_waits_for_the_store_as_configured",
+    "remote.read.cache.bytes": "unit/core/remote/test_remote_fetches.py::test_many_readers_advance_with_a_small_cache",
+    "remote.log.reader.threads": "unit/core/remote/test_remote_fetches.py::test_reads_at_once_are_limited",
+    **dict.fromkeys(
+        (
+            f"remote.log.manager.fetch.{name}"
+            for name in ("max.bytes.per.second", "quota.window.num", "quota.window.size.seconds")
+        ),
+        "unit/core/remote/test_remote_fetches.py::test_reads_keep_to_their_rate",
+    ),
+    "remote.list.offsets.request.timeout.ms": "unit/core/remote/test_remote_offsets.py::test_search_ends_after_its_timeout",
     "remote.storage.url": "simulation/sim/test_object_store.py::test_calls_fail_without_an_address",
     "topic:remote.storage.enable": "unit/core/remote/test_uploads.py::test_existing_topic_is_uploaded_from_its_start",
     "topic:remote.log.copy.disable": "unit/core/remote/test_uploads.py::test_disabled_copy_keeps_both_parts",

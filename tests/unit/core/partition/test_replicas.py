@@ -345,7 +345,7 @@ def test_wall_clock_may_go_back():
 
 
 def test_log_that_cannot_be_opened_is_retried(monkeypatch):
-    def refuse(*_):
+    def refuse(*_, **__):
         raise StorageError("orders-0 cannot be read")
 
     world = WholeBroker()

@@ -1,0 +1,288 @@
+"""Keeps the ranges of objects that this broker has read, and decides which range is read next.
+
+`get` never waits. It returns a range that is in memory. Otherwise it asks the store and raises `NotLoaded`, and the caller tries again
+when the entry completes. A read goes on if its fetch ends, so a store that is slower than each fetch still serves all records.
+
+The ranges in memory and those on their way share `remote.read.cache.bytes`. If many readers evicted each other's ranges before their
+use, none would advance. So a new range is *protected* until a reader has used it up, or for `PROTECTED_MS`, and a read that finds no
+room waits in a queue. Reading ahead never waits, and takes only half of the room.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, Generic, NamedTuple, TypeVar
+
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.partition.partition import WaitingConsumer
+from tautolog.core.ports import StorageError
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.remote.port import ObjectStore
+from tautolog.core.remote.rate import RateLimit
+from tautolog.core.remote.tasks import Task
+from tautolog.core.runtime import Runtime
+from tautolog.core.steps import Steps
+from tautolog.core.store_calls import NotFound, StoreFailure
+from tautolog.core.timers import Action, Timer
+
+SIZE: Final = "remote.read.cache.bytes"
+AT_ONCE: Final = "remote.log.reader.threads"
+PROTECTED_MS: Final = 2000
+FAILED_MS: Final = 500
+"""A failed read gives its error to all readers for this time, so that their retries do not reach the store."""
+IDLE_MS: Final = 60_000
+"""A range that nobody has asked for in this time is dropped, also from the queue."""
+MOST_QUEUED: Final = 10_000
+
+T = TypeVar("T")
+
+
+class Range(NamedTuple):
+    """Bytes of one object."""
+
+    key: str
+    start: int
+    length: int
+
+
+class Entry(Generic[T]):
+    """One range, from the first request for it until its eviction.
+
+    `decode` checks the bytes, and raises `RecordsError`. Its result takes about `weight` bytes of memory. `checked` gets the reason why
+    the object is damaged, or "". `needs` is the entry without which no reader finds this one.
+    """
+
+    __slots__ = ("asked_ms", "checked", "decode", "error", "needs", "range", "then", "value", "waiting", "weight")
+
+    def __init__(
+        self,
+        wanted: Range,
+        decode: Callable[[bytes], T],
+        checked: Callable[[Entry[T], str], None],
+        weight: int,
+        needs: Entry[Any] | None = None,
+    ) -> None:
+        self.range = wanted
+        self.decode = decode
+        self.checked = checked
+        self.weight = weight
+        self.needs = needs
+        self.asked_ms = 0
+        self.value: T | None = None
+        self.error = ""
+        self.waiting: dict[WaitingConsumer, None] = {}
+        self.then: list[Action] = []
+        """Each is called once, after the read has succeeded or failed."""
+
+
+class NotLoaded(Exception):  # noqa: N818  # it is no error
+    """The caller must wait for `entry`."""
+
+    def __init__(self, entry: Entry[Any]) -> None:
+        super().__init__(entry.range.key)
+        self.entry = entry
+
+
+class Unreadable(StorageError):  # noqa: N818  # it is a state of the store
+    """The store does not answer, or the object is missing or damaged."""
+
+
+def loading(task: Task, get: Callable[[], T]) -> Steps[T]:
+    """Let a task wait until `get` raises no `NotLoaded`, and return its result."""
+    while True:
+        try:
+            return get()
+        except NotLoaded as missing:
+            wait = missing.entry.then.append
+        yield from called_back(task, wait)
+
+
+def called_back(task: Task, begin: Callable[[Action], object]) -> Steps[None]:
+    """Let a task wait until `begin` has called its argument."""
+    yield from task.outcome(lambda then: begin(partial(then, None)))
+
+
+class Cache:
+    """The ranges of one broker. `size` is the weight of those in memory and on their way."""
+
+    def __init__(self, runtime: Runtime, config: BrokerConfig, store: ObjectStore) -> None:
+        self._runtime = runtime
+        self._config = config
+        self._store = store
+        self._rate = RateLimit(runtime, config, "remote.log.manager.fetch")
+        self._entries: dict[Range, Entry[Any]] = {}
+        self._queue: OrderedDict[Entry[Any], None] = OrderedDict()
+        self._protected: OrderedDict[Entry[Any], int] = OrderedDict()  # each with the end of its protection
+        self._evictable: OrderedDict[Entry[Any], None] = OrderedDict()  # the least recently used first
+        self._evictable_size = 0
+        self._reading = 0
+        self._timer: Timer | None = None
+        self.size = 0
+
+    @property
+    def queued(self) -> int:
+        """The number of reads that wait for room, for the rate limit or for other reads."""
+        return len(self._queue)
+
+    def get(self, wanted: Entry[T], *, urgent: bool = False) -> Entry[T]:
+        """Return the entry for this range, with its value. Raises `NotLoaded` or `Unreadable`. An `urgent` read does not queue."""
+        entry = self._entries.get(wanted.range)
+        if entry is None:
+            if len(self._queue) >= MOST_QUEUED and not urgent:
+                raise Unreadable(f"{MOST_QUEUED} reads are waiting for the object store")
+            entry = self._entries[wanted.range] = wanted
+            self._queue[entry] = None
+        entry.asked_ms = self._runtime.now.monotonic_ms
+        if entry.error:
+            raise Unreadable(f"{entry.range.key}: {entry.error}")
+        if entry.value is not None:
+            if entry in self._evictable:
+                self._evictable.move_to_end(entry)
+            return entry
+        if urgent and entry in self._queue:
+            del self._queue[entry]
+            self._read(entry)
+        self._advance()
+        raise NotLoaded(entry)
+
+    def peek(self, wanted: Entry[T]) -> Entry[T] | None:
+        """`get`, if the range is in memory."""
+        entry = self._entries.get(wanted.range)
+        return None if entry is None or entry.value is None else self.get(wanted)
+
+    def read_ahead(self, wanted: Entry[Any]) -> bool:
+        """Read a range if no reader must wait for that. Return whether it is known now."""
+        if wanted.range in self._entries:
+            return True
+        busy = self._queue or self._reading + 1 >= self._config.get_int(AT_ONCE) or self._rate.wait_ms()
+        if busy or 2 * (self._held() + wanted.weight) > self._config.get_int(SIZE):
+            return False
+        self._entries[wanted.range], wanted.asked_ms = wanted, self._runtime.now.monotonic_ms
+        self._read(wanted)
+        return True
+
+    def used(self, entry: Entry[Any]) -> None:
+        """A reader needs this entry no more, so its protection ends."""
+        if self._protected.pop(entry, None) is not None:
+            self._allow_eviction(entry)
+            if self._queue:
+                self._look_in(0)
+
+    # room
+
+    def _held(self) -> int:
+        """The size of the entries that cannot be evicted now."""
+        while self._protected and next(iter(self._protected.values())) <= self._runtime.now.monotonic_ms:
+            self._allow_eviction(self._protected.popitem(last=False)[0])
+        return self.size - self._evictable_size
+
+    def _allow_eviction(self, entry: Entry[Any]) -> None:
+        self._evictable[entry] = None
+        self._evictable_size += entry.weight
+
+    def _evict(self) -> None:
+        most, idle_ms = self._config.get_int(SIZE), self._runtime.now.monotonic_ms - IDLE_MS
+        while self._evictable and (self.size > most or next(iter(self._evictable)).asked_ms <= idle_ms):
+            entry = self._evictable.popitem(last=False)[0]
+            del self._entries[entry.range]
+            self._evictable_size -= entry.weight
+            self.size -= entry.weight
+
+    # reading
+
+    def _advance(self) -> None:
+        """Begin the reads of the queue that may begin. One that is larger than the cache begins when it is alone."""
+        now_ms = self._runtime.now.monotonic_ms
+        while self._queue and self._reading < self._config.get_int(AT_ONCE):
+            entry, held = next(iter(self._queue)), self._held()
+            if entry.asked_ms + IDLE_MS <= now_ms and not (entry.waiting or entry.then):
+                del self._queue[entry], self._entries[entry.range]
+            elif wait_ms := self._rate.wait_ms():
+                self._look_in(wait_ms)
+                return
+            elif held and held + entry.weight > self._config.get_int(SIZE):
+                if self._protected:
+                    self._look_in(next(iter(self._protected.values())) - now_ms)
+                return
+            else:
+                del self._queue[entry]
+                self._read(entry)
+
+    def _look_in(self, delay_ms: int) -> None:
+        if self._timer is not None:
+            if self._timer.deadline_ms <= self._runtime.now.monotonic_ms + delay_ms:
+                return
+            self._timer.cancel()
+        self._timer = self._runtime.after(delay_ms, self._look)
+
+    def _look(self) -> None:
+        self._timer = None
+        self._held()
+        self._evict()
+        self._advance()
+        if self.size:
+            self._look_in(IDLE_MS)
+
+    def _read(self, entry: Entry[Any]) -> None:
+        self._reading += 1
+        self.size += entry.weight
+        self._evict()
+        self._rate.count(entry.range.length)
+        self._store.get(*entry.range, partial(self._answered, entry))
+
+    def _answered(self, entry: Entry[Any], outcome: bytes | NotFound | StoreFailure) -> None:
+        self._reading -= 1
+        entry.error = "it cannot be decoded"  # stays if a bug raises an exception
+        try:
+            entry.error = outcome.text or "failed" if isinstance(outcome, StoreFailure) else _decode(entry, outcome)
+        finally:
+            ended = self._keep(entry)
+            self._look_in(0 if self._queue else IDLE_MS)
+            for one in ended:
+                for action in one.then:
+                    self._runtime.after(0, action)
+                one.then = []
+        for one in ended:
+            for fetch in list(one.waiting):
+                if fetch in one.waiting:
+                    fetch.complete()
+
+    def _keep(self, entry: Entry[Any]) -> list[Entry[Any]]:
+        """Keep the result of a read, and protect what it `needs`, which may have been evicted meanwhile. Return the completed entries."""
+        needed, entry.needs = entry.needs, None
+        if entry.error:
+            self.size -= entry.weight
+            self._runtime.after(FAILED_MS, lambda: self._entries.__delitem__(entry.range))
+            return [entry]
+        self._protected[entry] = until_ms = self._runtime.now.monotonic_ms + PROTECTED_MS
+        if needed is None:
+            return [entry]
+        is_new = needed.range not in self._entries
+        known = self._entries.setdefault(needed.range, needed)
+        if is_new or known in self._queue:
+            self._queue.pop(known, None)
+            known.value = needed.value
+            self.size += known.weight
+        elif known in self._evictable:
+            del self._evictable[known]
+            self._evictable_size -= known.weight
+        elif self._protected.pop(known, None) is None:  # its own read is under way, or has failed
+            return [entry]
+        self._protected[known] = until_ms
+        return [entry, known]
+
+
+def _decode(entry: Entry[Any], outcome: bytes | NotFound) -> str:
+    """Set the value of an entry. Return why that is not possible, or ""."""
+    why = ""
+    if isinstance(outcome, NotFound):
+        why = "the object is missing"
+    else:
+        try:
+            entry.value = entry.decode(outcome)
+        except RecordsError as error:
+            why = str(error)
+    entry.checked(entry, why)
+    return why

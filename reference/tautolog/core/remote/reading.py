@@ -1,0 +1,212 @@
+"""Reads the batches of a partition that are only in the object store.
+
+Each method answers from the cache, or raises `NotLoaded` or `Unreadable` (see `cache`). The unit of a read is a chunk, which has whole
+batches and one checksum. A consumer with Kafka's default limits gets one chunk in each answer, without a copy and without a look at its
+batches. When it reaches the end of a chunk, the next ones are read ahead.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from functools import cached_property, partial
+from itertools import islice
+from struct import Struct
+from typing import Final, NamedTuple, TypeVar
+
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.log import producers
+from tautolog.core.log.aborted import LAST_OFFSET, Aborted
+from tautolog.core.messages._base import Buffer
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.partition import Partition
+from tautolog.core.records.batch import HEADER_SIZE, OVERHEAD, parse
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.remote import keys
+from tautolog.core.remote.cache import Cache, Entry, Range
+from tautolog.core.remote.damage import RemoteDamage
+from tautolog.core.remote.objects import Chunk, Index, decode_index
+from tautolog.core.remote.port import ObjectStore
+from tautolog.core.remote.segments import RemoteSegment
+from tautolog.core.runtime import Runtime
+
+CHUNKS_AHEAD: Final = 8
+"""With chunks of 1 MiB and a store that answers after 50 ms, one consumer gets 160 MB/s."""
+MOST_JOINED: Final = 4 << 20
+"""An answer with several chunks is a copy. A larger one would not be faster."""
+
+_HEADER: Final = Struct(">qi11xi")
+"""Base offset, length and last offset delta."""
+_OVERHEAD: Final = 1024
+"""The memory of an entry, besides its bytes."""
+_DECODED: Final = 8
+"""A decoded index takes this many times its bytes."""
+
+T = TypeVar("T")
+
+
+class Read(NamedTuple):
+    """Whole batches, the offset after them, and the aborted transactions among them."""
+
+    records: Buffer
+    end_offset: int
+    aborted: list[Aborted]
+
+
+class Batches:
+    """The checked bytes of one chunk."""
+
+    def __init__(self, chunk: Chunk, data: bytes) -> None:
+        chunk.check(data)
+        self.data = memoryview(data)
+        self._first_end = parse(data).next_offset
+        self._end_offset = chunk.end_offset
+
+    @cached_property
+    def _table(self) -> tuple[array[int], array[int]]:
+        """The offset after each batch, and the positions of their borders."""
+        ends, borders, data, position = array("q"), array("I", [0]), self.data, 0
+        while position < len(data):
+            base_offset, length, delta = _HEADER.unpack_from(data, position)
+            position += max(length + OVERHEAD, HEADER_SIZE)
+            ends.append(base_offset + delta + 1)
+            borders.append(position)
+        return ends, borders
+
+    def part(self, offset: int, max_bytes: int, end_offset: int, *, at_least_one: bool) -> tuple[Buffer, int]:
+        """Return what `Log.read` would, and the offset after it."""
+        if offset < self._first_end and len(self.data) <= max_bytes and self._end_offset <= end_offset:
+            return self.data, self._end_offset
+        ends, borders = self._table
+        first = bisect_right(ends, offset)
+        fitting = max(bisect_right(borders, borders[first] + max_bytes) - 1, first + at_least_one)
+        last = min(fitting, bisect_right(ends, end_offset))
+        return (self.data[borders[first] : borders[last]], ends[last - 1]) if last > first else (b"", offset)
+
+
+class RemoteReads:
+    """The reads of one broker. `sent_bytes` counts the records that they have returned."""
+
+    def __init__(
+        self, runtime: Runtime, metadata: Metadata, config: BrokerConfig, store: ObjectStore, cluster_id: str
+    ) -> None:
+        self._cluster_id = cluster_id
+        self.cache = Cache(runtime, config, store)
+        self.damage = RemoteDamage(runtime, metadata, store)
+        self.sent_bytes = 0
+        self.read_end = 0
+        """The offset after the batches of the last `read` that returned some."""
+
+    def read(
+        self, partition: Partition, offset: int, max_bytes: int, end_offset: int, *, at_least_one: bool
+    ) -> Read | None:
+        """Return what `Log.read` would. None means that the store has no batch from `offset` on."""
+        segments = partition.remote.segments
+        for place in range(partition.remote.place_of(offset), len(segments)):
+            index = self.cache.get(self._index(partition, segments[place]))
+            self.cache.used(index)
+            if _value(index).place_of(offset) < len(_value(index).chunks):
+                return self._read(partition, segments[place], index, offset, max_bytes, end_offset, at_least_one)
+        return None
+
+    def _read(
+        self,
+        partition: Partition,
+        segment: RemoteSegment,
+        index: Entry[Index],
+        offset: int,
+        max_bytes: int,
+        end_offset: int,
+        at_least_one: bool,  # noqa: FBT001  # passed on
+    ) -> Read:
+        """Read from one segment: a part of a chunk, and the whole chunks after it that fit and are in memory."""
+        chunks, aborted = _value(index)
+        place, size = _value(index).place_of(offset), 0
+        entry: Entry[Batches] | None = self.cache.get(self._batches(partition, segment, chunks[place], index))
+        parts: list[Buffer] = []
+        while entry is not None:
+            part, offset = _value(entry).part(offset, max_bytes - size, end_offset, at_least_one=at_least_one)
+            parts.append(part)
+            size += len(part)
+            if offset < chunks[place].end_offset:
+                break
+            self.cache.used(entry)
+            place, entry = place + 1, None
+            if place < len(chunks) and size + chunks[place].size <= min(max_bytes, MOST_JOINED):
+                entry = self.cache.peek(self._batches(partition, segment, chunks[place], index))
+        else:
+            all(map(self.cache.read_ahead, islice(self._following(partition, offset), CHUNKS_AHEAD)))
+        if not size:
+            return Read(b"", offset, [])
+        self.sent_bytes += size
+        self.read_end = offset
+        later = islice(aborted, bisect_left(aborted, parse(parts[0]).base_offset, key=LAST_OFFSET), None)
+        records = parts[0] if len(parts) == 1 else b"".join(parts)
+        return Read(records, offset, [ended for ended in later if ended.first_offset < offset])
+
+    def _following(self, partition: Partition, offset: int) -> Iterator[Entry[Index] | Entry[Batches]]:
+        """Yield what a reader at `offset` needs next, until it reaches the local log."""
+        segments = partition.remote.segments
+        for place in range(partition.remote.place_of(offset), len(segments)):
+            segment = segments[place]
+            if offset >= partition.log.start_offset:
+                return
+            index = self.cache.peek(wanted := self._index(partition, segment))
+            if index is None:
+                yield wanted
+            chunks = [] if index is None else islice(_value(index).chunks, _value(index).place_of(offset), None)
+            for chunk in chunks:
+                if offset < partition.log.start_offset:
+                    yield self._batches(partition, segment, chunk, index)
+                offset = chunk.end_offset
+            offset = segment.end_offset
+
+    # single ranges, for a caller that keeps them while it needs them
+
+    def index(self, partition: Partition, segment: RemoteSegment, *, urgent: bool = False) -> Index:
+        """Return the index of a segment."""
+        return self._once(self._index(partition, segment), urgent=urgent)
+
+    def chunk(self, partition: Partition, segment: RemoteSegment, chunk: Chunk) -> Buffer:
+        """Return the batches of a chunk."""
+        return self._once(self._batches(partition, segment, chunk, None)).data
+
+    def producers(self, partition: Partition, segment: RemoteSegment) -> bytes:
+        """Return the snapshot of the producers at the end of a segment. A replica waits for it, so it does not queue."""
+        wanted = Range(keys.index_key(self._folder(partition), segment), segment.index_bytes, segment.producers_bytes)
+        checked = partial(self.damage.checked, (partition.topic_id, partition.index), segment)
+        return self._once(Entry(wanted, _snapshot, checked, wanted.length + _OVERHEAD), urgent=True)
+
+    def _once(self, wanted: Entry[T], *, urgent: bool = False) -> T:
+        entry = self.cache.get(wanted, urgent=urgent)
+        self.cache.used(entry)
+        return _value(entry)
+
+    # what to ask the cache for
+
+    def _folder(self, partition: Partition) -> str:
+        return keys.partition_folder(self._cluster_id, partition.topic, partition.topic_id, partition.index)
+
+    def _index(self, partition: Partition, segment: RemoteSegment) -> Entry[Index]:
+        wanted = Range(keys.index_key(self._folder(partition), segment), 0, segment.index_bytes)
+        checked = partial(self.damage.checked, (partition.topic_id, partition.index), segment)
+        return Entry(wanted, partial(decode_index, segment), checked, _DECODED * wanted.length + _OVERHEAD)
+
+    def _batches(
+        self, partition: Partition, segment: RemoteSegment, chunk: Chunk, index: Entry[Index] | None
+    ) -> Entry[Batches]:
+        wanted = Range(keys.part_key(self._folder(partition), segment, chunk.part), chunk.position, chunk.size)
+        checked = partial(self.damage.checked, (partition.topic_id, partition.index), segment)
+        return Entry(wanted, partial(Batches, chunk), checked, chunk.size + _OVERHEAD, index)
+
+
+def _value(entry: Entry[T]) -> T:
+    assert entry.value is not None
+    return entry.value
+
+
+def _snapshot(data: bytes) -> bytes:
+    if not producers.is_intact(data):
+        raise RecordsError("the states of the producers have a wrong checksum")
+    return data

@@ -1,0 +1,165 @@
+"""Lets a replica continue at the end of the remote segments, if its log ends before it or has other records there.
+
+A follower does this when its leader no longer has the next records on its disk (OFFSET_MOVED_TO_TIERED_STORAGE). It reads only the states
+of the producers at that end, so its time does not depend on the remote size. The metadata has the leader epochs.
+
+A leader does it after an unclean election, before it leads. Otherwise it would give published offsets to new records. Its log may also
+lack the markers of transactions with remote records. They had ended before the upload, so no coordinator would send these markers
+again, and the last stable offset would stay for ever. The leader writes them itself, with the decisions that the index has.
+
+After a crash, the log is a part of the old one that ends before the remote end, or it is the new one with all its producers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from tautolog.core.log.producers import Producer, ProducerStates
+from tautolog.core.metadata import image
+from tautolog.core.node import Durable
+from tautolog.core.partition.partition import Partition
+from tautolog.core.ports import StorageError
+from tautolog.core.records.batch import assign, parse
+from tautolog.core.records.control import ControlType, EndMarker, build_end_marker
+from tautolog.core.remote.cache import called_back, loading
+from tautolog.core.remote.reading import RemoteReads
+from tautolog.core.remote.tasks import Task
+from tautolog.core.runtime import Runtime
+from tautolog.core.slices import FILE, Work
+
+AGAIN_MS: Final = 500
+WARN_MS: Final = 60_000
+
+
+class Restarts:
+    """The restarts of one broker.
+
+    `state_of` returns the current state of a partition, or None if this broker no longer has it. `leave` stops its replication, and
+    `place` applies its current state again.
+    """
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        reads: RemoteReads,
+        state_of: Callable[[Partition], image.Partition | None],
+        leave: Callable[[Partition], None],
+        place: Callable[[Partition], None],
+    ) -> None:
+        self._runtime = runtime
+        self._reads = reads
+        self._state_of = state_of
+        self._leave = leave
+        self._place = place
+        self._running: dict[Partition, None] = {}
+        self._writing: dict[Partition, None] = {}
+        self._warn_ms = 0
+        self.done = 0
+        """The number of restarts since the start of this broker."""
+
+    def holds_back(self, partition: Partition, state: image.Partition) -> bool:
+        """Whether this broker is elected, but must not lead yet. Then the partition gets no new state until `place`."""
+        if state.leader != partition.node_id or partition.leads:
+            return False
+        partition.remote = state.remote
+        if partition not in self._writing and partition.continues_remote() and not _unended(partition):
+            return False
+        partition.close()
+        self._leave(partition)
+        self.begin(partition)
+        return True
+
+    def begin(self, partition: Partition) -> None:
+        """Do what this replica needs, unless that has begun."""
+        if partition not in self._running:
+            self._running[partition] = None
+            log = partition.log
+
+            def valid() -> bool:
+                return partition.log is log and self._state_of(partition) is not None
+
+            task = Task(self._runtime, f"the restart of {log.folder}", valid, partial(self._ended, partition))
+            task.start(self._steps(task, partition))
+
+    def _ended(self, partition: Partition) -> None:
+        del self._running[partition]
+        if partition in self._writing:
+            del self._writing[partition]
+            partition.cutting = False
+        if self._state_of(partition) is not None:
+            self._place(partition)
+
+    def _steps(self, task: Task, partition: Partition) -> Work:
+        try:
+            if partition.cutting:
+                yield from self._syncing(task)
+            elif not partition.continues_remote():
+                yield from self._restarting(task, partition)
+            else:
+                yield from self._ending_transactions(task, partition)
+        except StorageError as error:
+            if (now_ms := self._runtime.now.monotonic_ms) >= self._warn_ms:
+                self._warn_ms = now_ms + WARN_MS
+                self._runtime.report("warning", f"{partition.log.folder} cannot continue its remote segments: {error}")
+            yield from task.sleep(AGAIN_MS)
+
+    def _syncing(self, task: Task) -> Work:
+        yield from called_back(task, partial(self._runtime.when_durable, after=Durable.DATA))
+
+    def _restarting(self, task: Task, partition: Partition) -> Work:
+        log, offset, states = partition.log, partition.remote.end_offset, ProducerStates()
+        before = log.version, log.end_offset
+        if partition.remote.segments:
+            snapshot = partial(self._reads.producers, partition, partition.remote.segments[-1])
+            yield from states.loading((yield from loading(task, snapshot)))
+        if before != (log.version, log.end_offset) or partition.cutting:
+            return
+        if partition.leads or partition.remote.end_offset < offset or partition.continues_remote():
+            return
+        self._leave(partition)
+        self._writing[partition], partition.cutting = None, True
+        old_end = log.end_offset
+        if old_end >= offset:  # or after a crash, the files above `offset` could pass for those of the new log
+            yield from called_back(task, partial(log.truncate, offset - 1))
+            if log.end_offset > max(offset - 1, log.start_offset):
+                raise StorageError("its log was not truncated")
+        if states.producers:
+            log.prepare_restart(offset, states)
+            yield from self._syncing(task)
+        yield from called_back(task, partial(log.restart_at, offset, producers=states))
+        self.done += 1
+        text = f"{log.folder} continues at offset {offset}, after its remote segments; its log ended at {old_end}"
+        self._runtime.report("info", text)
+
+    def _ending_transactions(self, task: Task, partition: Partition) -> Work:
+        if not _unended(partition):
+            return
+        log, segment = partition.log, partition.remote.segments[-1]
+        index = yield from loading(task, partial(self._reads.index, partition, segment, urgent=True))
+        aborted = {ended.producer_id for ended in index.aborted if ended.last_offset >= segment.end_offset}
+        for known in _unended(partition):
+            state = self._state_of(partition)
+            if state is None or state.leader != partition.node_id or partition.leads or partition.cutting:
+                return
+            if partition.remote.segments[-1:] != [segment]:
+                return
+            if not 0 <= known.current_txn_first_offset < segment.end_offset:
+                continue
+            kind = ControlType.ABORT if known.producer_id in aborted else ControlType.COMMIT
+            data = build_end_marker(
+                EndMarker(kind, known.coordinator_epoch),
+                timestamp=self._runtime.now.wall_ms,
+                producer_id=known.producer_id,
+                producer_epoch=known.epoch,
+            )
+            assign(data, parse(data), log.end_offset, state.leader_epoch)
+            partition.append_fetched(data, self._runtime.now)
+            yield FILE
+
+
+def _unended(partition: Partition) -> list[Producer]:
+    """The producers whose open transaction has remote records."""
+    remote = partition.remote
+    return partition.log.producers.open_below(remote.end_offset) if remote.segments else []

@@ -1,0 +1,192 @@
+"""Replicas that continue at the end of the remote segments: followers that are far behind, and leaders of unclean elections."""
+
+import pytest
+
+from support.tiered_clients import TieredClients
+from support.tiered_world import TOPIC
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.alter_partition_reassignments import (
+    AlterPartitionReassignmentsRequest,
+    ReassignablePartition,
+    ReassignableTopic,
+)
+from tautolog.core.records.record import records
+from tautolog.core.remote import keys
+from tautolog.core.store_calls import Get
+
+IDEMPOTENT, ABORTING, COMMITTING = 1, 2, 3
+UNCLEAN = {"unclean.leader.election.enable": "true"}
+
+
+def new_world(configs=None, seed=1):
+    """Five brokers, so that the quorum survives both replicas. Return the world, the leader and the follower."""
+    world = Cluster(5, seed, default_replication_factor=2).create_tiered(configs)
+    return world, *world.partition.replicas
+
+
+class Cluster(TieredClients):
+    @property
+    def replicas(self):
+        return [one for one in super().replicas if one is not None]
+
+
+def write_history(world, count=4):
+    """Write records of three producers. Their markers stay in the local log. Return the offsets that a consumer must get."""
+    kept = [world.send_as(IDEMPOTENT, 0)]
+    for sequence in range(count):
+        world.send_as(ABORTING, sequence, transactional=True)
+        kept.append(world.send_as(COMMITTING, sequence, transactional=True))
+    kept.append(world.append([(None, bytes(400))]).base_offset)
+    world.end_transaction(ABORTING, commit=False)
+    world.end_transaction(COMMITTING, commit=True)
+    world.only_remote(kept[-1])
+    assert world.partition.remote.end_offset == kept[-1]
+    return kept
+
+
+def leads_correctly(world, node_id, kept):
+    assert world.run(20_000, lambda: world.leader(TOPIC, 0) == node_id and world.partition and world.partition.leads)
+    world.run(500)
+    assert world.send_as(IDEMPOTENT, 0) == 0
+    assert world.partition.last_stable_offset == world.partition.log_end_offset
+    assert world.consume(committed=True) == kept
+
+
+@pytest.mark.parametrize("count", [4, 40])
+def test_follower_copies_only_the_tail_and_can_lead(count):
+    world, leader, follower = new_world()
+    world.stop(follower)
+    kept = write_history(world, count)
+    replica = world.rejoins(follower)
+    assert replica.log.start_offset == world.partition.remote.end_offset
+    assert len(world.gets) == 1
+    world.stop(leader)
+    leads_correctly(world, follower, kept)
+
+
+def test_reassignment_moves_only_the_tail():
+    world, leader, follower = new_world()
+    kept = write_history(world)
+    other = min(set(world.processes) - {leader, follower})
+    topics = [ReassignableTopic(TOPIC, [ReassignablePartition(0, [other])])]
+    assert world.admin(45, 0, AlterPartitionReassignmentsRequest(5000, topics=topics)).error_code == 0
+    leads_correctly(world, other, kept)
+
+
+def test_follower_waits_for_the_store():
+    world, leader, follower = new_world()
+    world.stop(follower)
+    kept = write_history(world)
+    key = keys.index_key(world.folder, world.partition.remote.segments[-1])
+    intact = world.store.data[key]
+    world.store.data[key] = intact[:-1] + bytes([intact[-1] ^ 1])
+    world.processes[follower].start()
+    world.run(12_000)
+    assert world.partition.isr == [leader]
+    assert any(key in problem.text for problem in world.processes[follower].broker.problems.now())
+    world.store.data[key] = intact
+    world.rejoins(follower)
+    world.stop(leader)
+    leads_correctly(world, follower, kept)
+
+
+def diverge(world, leader, follower, count):
+    """Give `leader` records that the next leader does not have, and stop it."""
+    world.stop(follower)
+    world.store.fails = lambda _request: True
+    for sequence in range(count):
+        world.send_as(9, sequence)
+    world.processes[leader].kill()
+    world.store.fails = lambda _request: False
+    world.processes[follower].start()
+    assert world.run(20_000, lambda: world.leader(TOPIC, 0) == follower)
+    world.run(1000)
+
+
+@pytest.mark.parametrize("count", [2, 9, 14])
+def test_follower_with_another_history_gives_it_up(count):
+    """Its log ends before the remote end, at it, or after it."""
+    world, leader, follower = new_world(UNCLEAN)
+    diverge(world, leader, follower, count)
+    kept = write_history(world)
+    assert 9 not in world.rejoins(leader).log.producers.producers
+    world.stop(follower)
+    leads_correctly(world, leader, kept)
+
+
+@pytest.mark.parametrize("count", [0, 9, 14])
+def test_unclean_leader_continues_at_the_remote_end_and_ends_its_transactions(count):
+    world, leader, follower = new_world(UNCLEAN)
+    diverge(world, leader, follower, count)
+    kept = write_history(world)
+    world.processes[follower].kill()
+    world.processes[leader].start()
+    leads_correctly(world, leader, kept[:-1])
+    assert world.partition.log.start_offset == kept[-1]
+    replica = world.rejoins(follower)
+    world.write(7)
+    world.uploaded(kept[-1] + 5)
+    assert replica.log.end_offset == world.partition.log.end_offset
+    world.stop(leader)
+    leads_correctly(world, follower, [*kept[:-1], *range(kept[-1] + 2, kept[-1] + 9)])
+
+
+def test_unclean_leader_does_not_lead_without_the_store():
+    world, leader, follower = new_world(UNCLEAN)
+    world.stop(follower)
+    kept = write_history(world)
+    world.store.fails = lambda request: isinstance(request, Get)
+    world.processes[leader].kill()
+    world.processes[follower].start()
+    world.run(10_000)
+    assert world.leader(TOPIC, 0) == follower
+    assert world.append([(None, b"x")]).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert world.fetch(5).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    world.store.fails = lambda _request: False
+    leads_correctly(world, follower, kept[:-1])
+
+
+def test_unclean_leader_uses_no_deleted_offset_again():
+    world, leader, follower = new_world(UNCLEAN)
+    world.stop(follower)
+    world.write(7)
+    assert world.delete_records(7) == (0, 7)
+    world.processes[leader].kill()
+    world.processes[follower].start()
+    assert world.run(20_000, lambda: world.leader(TOPIC, 0) == follower and world.partition and world.partition.leads)
+    assert world.append([(None, b"x")]).base_offset == 7
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(2, 9))])
+@pytest.mark.parametrize("delay_ms", range(0, 12, 2))
+@pytest.mark.parametrize("leads", [False, True])
+def test_power_cut_during_a_restart_loses_no_producer(leads, delay_ms, seed):
+    world, leader, follower = new_world(UNCLEAN, seed)
+    diverge(world, leader, follower, 14)
+    kept = write_history(world)
+    if leads:
+        world.processes[follower].kill()
+    process = world.processes[leader]
+    process.start()
+    assert world.run(20_000, lambda: process.broker.replicas.restarts._writing)
+    world.run(delay_ms)
+    process.power_off()
+    world.run(4000)
+    process.start()
+    if not leads:
+        world.rejoins(leader)
+        world.stop(follower)
+    leads_correctly(world, leader, kept[:-1] if leads else kept)
+
+
+def test_local_damage_without_a_copy_is_left_to_the_store():
+    world = TieredClients(log_scrub_bytes_per_second=0).create_tiered({"local.retention.bytes": "-2"})
+    world.write(10)
+    world.uploaded(9)
+    log = world.partition.log
+    world.processes[1].disk.rot(log.segments[1].log_path, 400, 1)
+    assert world.fetch(4).error_code == ErrorCode.KAFKA_STORAGE_ERROR
+    world.run(1000)
+    assert world.consume() == list(range(10))
+    assert next(iter(records(world.fetch(4).records))).value == world.remote_values()[4]
+    assert not world.broker.problems.now()
