@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Final
+from typing import Final, cast
 
 from tautolog.core.channel import ControllerChannel
-from tautolog.core.messages.alter_remote_log import AlterRemoteLogRequest
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.alter_remote_log import AlterRemoteLogRequest, AlterRemoteLogResponse
 from tautolog.core.messages.api_keys import ALTER_REMOTE_LOG
-from tautolog.core.remote.tasks import Task, longer
+from tautolog.core.node import Failure, Outcome
+from tautolog.core.remote.tasks import LONGEST_BACKOFF_MS, Task, longer
 from tautolog.core.slices import Work
 
 _TIMEOUT_MS: Final = 5000
@@ -23,6 +25,21 @@ def asking(task: Task, channel: ControllerChannel, request: AlterRemoteLogReques
     """
     backoff_ms = _IMAGE_MS
     while True:
-        yield from task.outcome(partial(channel.send, ALTER_REMOTE_LOG, (0, 0), request, timeout_ms=_TIMEOUT_MS))
+        outcome: Outcome = yield from task.outcome(
+            partial(channel.send, ALTER_REMOTE_LOG, (0, 0), request, timeout_ms=_TIMEOUT_MS)
+        )
         yield from task.sleep(backoff_ms)
+        if (
+            backoff_ms < longer(backoff_ms) == LONGEST_BACKOFF_MS
+        ):  # once, and not for a refusal that the image will soon explain
+            task.warn(f"waits for the controller: {_text(outcome)}")
         backoff_ms = longer(backoff_ms)
+
+
+def _text(outcome: Outcome) -> str:
+    if isinstance(outcome, Failure):
+        return outcome.text or outcome.kind.name
+    message = outcome.message
+    return ErrorCode(
+        message.error_code if isinstance(message, AlterRemoteLogResponse) else cast("ErrorCode", message)
+    ).name

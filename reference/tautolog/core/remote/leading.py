@@ -188,9 +188,10 @@ class Leading:
             yield from asking(task, self._shared.channel, request)
 
         def ended() -> None:
-            for upload in uploads:
-                upload.stop()
-            then()
+            if uploads:
+                uploads[0].stop(then)
+            else:
+                then()
 
         self._begin("copy", valid, copying, ended)
 

@@ -68,6 +68,10 @@ class Task:
         self._work = None
         self._runtime.after(delay_ms, self._ended)
 
+    def warn(self, text: str) -> None:
+        """Write a line about this task to the log."""
+        self._runtime.report("warning", f"{self._what} {text}")
+
     def until(self, condition: Callable[[], bool]) -> Work:
         """Wait for a condition. The code that makes it true must call `wake`."""
         while not condition():

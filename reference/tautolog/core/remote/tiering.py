@@ -214,7 +214,7 @@ class Tiering:
                     self._run_soon()  # for the other partitions
                     raise
             self._begin_tasks()
-            yield RECORD
+            yield 10 * RECORD
 
     def _track(self, key: TopicPartition) -> Partition | None:
         """Return a partition if it is tiered and open, and give its leader the tasks of its epoch."""

@@ -28,6 +28,7 @@ from tautolog.core.runtime import Runtime
 from tautolog.core.slices import RECORD, Work
 from tautolog.core.steps import Steps, bytes_cost
 from tautolog.core.store_calls import StoreFailure
+from tautolog.core.timers import Action
 
 CHUNK_BYTES: Final = 1 << 20
 PART_BYTES: Final = 8 << 20
@@ -84,11 +85,13 @@ class Upload:
         self._epochs: list[EpochStart] = []
         self._part: list[Buffer] = []
         self._part_size = self._parts = self._open = 0
-        self._stopped = False
+        self._stopped: Action | None = None
 
-    def stop(self) -> None:
-        """Repeat no more puts."""
-        self._stopped = True
+    def stop(self, then: Action) -> None:
+        """Repeat no more puts, and call `then` when all have ended. Until then, their parts are in memory."""
+        self._stopped = then
+        if not self._open:
+            then()
 
     def copying(self, end_offset: int, modified_ms: int) -> Steps[RemoteSegment]:
         """Copy batches below `end_offset`, at least one, and return when the store has all objects. Raises `StorageError`."""
@@ -169,11 +172,18 @@ class Upload:
         def then(failure: StoreFailure | None) -> None:
             if failure is None:
                 copies.copied_bytes += len(data)
-                self._open -= 1
+                self._put_ended()
             else:
                 copies.errors += 1
                 copies.runtime.after(longer(backoff_ms), partial(self._put, key, data, longer(backoff_ms)))
             self._task.wake()
 
-        if not self._stopped:
+        if self._stopped is None:
             copies.store.put(key, data, then)
+        else:
+            self._put_ended()
+
+    def _put_ended(self) -> None:
+        self._open -= 1
+        if self._stopped is not None and not self._open:
+            self._stopped()

@@ -5,9 +5,11 @@ import pytest
 from support.stepper import WALL_MS
 from support.tiered_world import TOPIC, TieredWorld, value_of
 from tautolog.core.disk_state import DiskProblem, Kind
+from tautolog.core.errors import ErrorCode
 from tautolog.core.log.aborted import Aborted
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.node import StoreCall
 from tautolog.core.records.control import ControlType, EndMarker
 from tautolog.core.remote import keys, uploads
 from tautolog.core.remote.objects import State, decode_published, decode_state
@@ -219,3 +221,25 @@ def test_deletion_does_not_read_the_segments_for_their_producers(monkeypatch):
     world.write(9)
     world.uploaded(9)
     assert world.partition.log.start_offset >= 9
+
+
+def test_refused_segment_is_reported_once_and_stays_on_the_disk(monkeypatch):
+    world = TieredWorld().create_tiered()
+    with monkeypatch.context() as refusing:
+        refusing.setattr("tautolog.core.controller.remote_logs.altered", lambda *_: ErrorCode.UNSUPPORTED_VERSION)
+        world.write(4)
+        world.run(20_000)
+    assert sum("waits for the controller: UNSUPPORTED_VERSION" in line for line in world.reports) == 1
+    assert world.partition.log.start_offset == 0
+    world.uploaded(3)
+
+
+def test_store_that_never_answers_holds_only_a_few_parts():
+    """Retention ends each upload after a moment, but its puts keep their memory."""
+    world = TieredWorld().create_tiered({"retention.bytes": "1500"})
+    process, puts = world.processes[1], []
+    carry_out = process.carry_out
+    process.carry_out = lambda effect: (puts.append if isinstance(effect, StoreCall) else carry_out)(effect)
+    world.write(60)
+    assert world.partition.log_start_offset > 50
+    assert len(puts) <= 2 * uploads.OPEN_PUTS + 1
