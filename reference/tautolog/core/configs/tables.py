@@ -46,8 +46,8 @@ log.local.retention.bytes|works|long|-2|-2..|medium|cluster
 log.remote.copy.lag.ms|works|long|0|-1..|medium|cluster
 log.remote.copy.lag.bytes|works|long|-1|-1..|medium|cluster
 remote.log.manager.copy.max.bytes.per.second|works|long|9223372036854775807|1..|medium|cluster
-remote.log.manager.copy.quota.window.num|unused|int|11|1..|medium
-remote.log.manager.copy.quota.window.size.seconds|unused|int|1|1..|medium
+remote.log.manager.copy.quota.window.num|works|int|11|1..|medium
+remote.log.manager.copy.quota.window.size.seconds|works|int|1|1..|medium
 remote.log.manager.fetch.max.bytes.per.second|works|long|9223372036854775807|1..|medium|cluster
 remote.log.manager.fetch.quota.window.num|works|int|11|1..|medium
 remote.log.manager.fetch.quota.window.size.seconds|works|int|1|1..|medium

@@ -242,7 +242,8 @@ class Leading:
             content: bytes | NotFound = yield from task.success(partial(self._store.get, key, 0, None))
             with suppress(RecordsError):
                 segment = decode_published(b"" if isinstance(content, NotFound) else content)
-                if policy.continues(partition.log, RemoteLog(known_end, [segment])):
+                log = partition.log
+                if log.end_offset >= segment.end_offset and policy.agrees(log, RemoteLog(known_end, [segment])):
                     self._runtime.report("info", f"{self._name}: {key} is published again")
                     yield from asking(task, self._shared.channel, self._request(0, SEGMENT.encode(segment)))
             self._forgotten.pop(known_end, None)

@@ -7,7 +7,6 @@ first one arrives later.
 
 from __future__ import annotations
 
-import math
 from functools import partial
 from typing import Final
 
@@ -22,6 +21,7 @@ from tautolog.core.remote import keys
 from tautolog.core.remote.keys import UploadName
 from tautolog.core.remote.objects import Chunk, Index, encode_index
 from tautolog.core.remote.port import ObjectStore
+from tautolog.core.remote.rate import RateLimit
 from tautolog.core.remote.segments import EpochStart, RemoteSegment
 from tautolog.core.remote.tasks import Task, longer
 from tautolog.core.runtime import Runtime
@@ -37,10 +37,6 @@ MOST_ABORTED: Final = 10_000
 OPEN_PUTS: Final = 3
 """The puts of one upload that may wait for their answer while it reads the next part."""
 
-RATE: Final = "remote.log.manager.copy.max.bytes.per.second"
-_LOOK_AGAIN_MS: Final = 500
-"""The longest time until a waiting upload notices a higher rate."""
-
 
 class Copies:
     """What the uploads of one broker share: the store, the limit of their rate, and the counters for the metrics."""
@@ -50,21 +46,13 @@ class Copies:
         self.store = store
         self.copied_bytes = 0
         self.errors = 0
-        self._config = config
-        self._owed_bytes = 0.0
-        self._paid_ms = 0
+        self._limit = RateLimit(runtime, config, "remote.log.manager.copy")
 
     def admitting(self, task: Task, size: int) -> Work:
-        """Wait until the earlier bytes have had their time, and count these. So a part of any size gets through."""
-        while True:
-            now_ms, rate = self.runtime.now.monotonic_ms, self._config.get_int(RATE)
-            self._owed_bytes = max(0.0, self._owed_bytes - rate * (now_ms - self._paid_ms) / 1000)
-            self._paid_ms = now_ms
-            wait_ms = math.floor(1000 * self._owed_bytes / rate)
-            if not wait_ms:
-                self._owed_bytes += size
-                return
-            yield from task.sleep(min(wait_ms, _LOOK_AGAIN_MS))
+        """Wait until the earlier bytes have had their time, and count these."""
+        while wait_ms := self._limit.wait_ms():
+            yield from task.sleep(wait_ms)
+        self._limit.count(size)
 
 
 class Upload:

@@ -72,7 +72,13 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
     "topic:remote.log.copy.disable": "unit/core/remote/test_uploads.py::test_disabled_copy_keeps_both_parts",
     "topic:remote.log.delete.on.disable": "unit/core/remote/test_remote_retention.py::test_switching_off_removes_the_remote_part",
     "remote.log.manager.task.interval.ms": "unit/core/remote/test_uploads.py::test_idle_segment_is_uploaded",
-    "remote.log.manager.copy.max.bytes.per.second": "unit/core/remote/test_uploads.py::test_copies_keep_to_their_rate",
+    **dict.fromkeys(
+        (
+            f"remote.log.manager.copy.{name}"
+            for name in ("max.bytes.per.second", "quota.window.num", "quota.window.size.seconds")
+        ),
+        "unit/core/remote/test_uploads.py::test_copies_keep_to_their_rate",
+    ),
     "fetch.max.bytes": "unit/core/api/test_fetch.py::test_broker_config_limits_the_size_of_a_fetch",
     "group.consumer.max.size": "unit/core/groups/test_consumer_groups.py::test_full_group_refuses_members",
     "group.consumer.migration.policy": "unit/core/groups/test_consumer_groups.py::test_migration_policy_can_forbid_the_change",

@@ -131,12 +131,18 @@ def test_local_retention_keeps_copies():
 
 
 def test_copies_keep_to_their_rate():
-    world = TieredWorld(remote_log_manager_copy_max_bytes_per_second=1000).create_tiered()
-    world.write(61, pause_ms=1)
-    world.run(15_000)
-    before = world.broker.tiering.copies.copied_bytes
+    world = TieredWorld(
+        remote_log_manager_copy_max_bytes_per_second=1000,
+        remote_log_manager_copy_quota_window_num=2,
+        remote_log_manager_copy_quota_window_size_seconds=3,
+    ).create_tiered()
+    world.write(4)
+    world.run(20_000)  # saves the bytes of one window
+    copies = world.broker.tiering.copies
+    before = copies.copied_bytes
+    world.write(60, pause_ms=1)
     world.run(4000)
-    assert 3000 < world.broker.tiering.copies.copied_bytes - before < 5000
+    assert 9000 < copies.copied_bytes - before < 11_000
 
 
 def test_copy_lag_delays_the_upload():
