@@ -3,6 +3,9 @@
 The messages have 100 bytes and 1,000 different keys, in 4 partitions. One process runs handlers that do nothing, and
 commits everything. The table has messages per second of real time and of CPU time. Other programs on the machine
 influence the CPU time less.
+
+The rows with PostgreSQL use a server of their own on this machine, which syncs each commit. With "inbox", the handler inserts one row
+for each message. The CPU time is that of the worker alone.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import asyncio
 import tempfile
 import time
 from collections.abc import Callable, Coroutine
+from contextlib import ExitStack
 from functools import partial
 from importlib.util import find_spec
 from typing import Any
@@ -19,6 +23,7 @@ import uvloop
 from aiokafka import AIOKafkaConsumer
 
 from benchmarks.framework import CommandLine, Row, Table, positive, profile, scratch
+from support import postgresql_server
 from tautolog.local.served import Served
 from tautolog.worker import Worker
 
@@ -83,6 +88,44 @@ def ours(store: str, batch: int | None = None) -> Callable[..., Coroutine[Any, A
     return measure
 
 
+def inbox(server: postgresql_server.PostgresqlServer, kind: str) -> Callable[..., Coroutine[Any, Any, Speed]]:
+    """Return the load for a worker that writes each message to a table: with an async handler, a plain one, or in batches."""
+    insert = "INSERT INTO effects VALUES (%s, %s)"
+
+    async def measure(bootstrap: str, topic: str, group: str, messages: int) -> Speed:
+        schema = server.schema()
+        schema.ask("CREATE TABLE effects (key bytea, value bytea)")
+        worker = Worker(group, bootstrap=bootstrap, store=schema.url, guarantee="inbox")
+        watch = Watch(messages if kind == "batches" else messages // 10)
+
+        def count(number: int) -> None:
+            if watch.count(number):
+                worker.stop()
+
+        async def single(message: Any) -> None:
+            await message.transaction.execute(insert, (message.key, message.value))
+            count(1)
+
+        def plain(message: Any) -> None:
+            message.transaction.execute(insert, (message.key, message.value))
+            count(1)
+
+        async def batches(batch: Any) -> None:
+            async with batch[0].transaction.cursor().copy("COPY effects FROM STDIN") as copy:
+                for message in batch:
+                    await copy.write_row((message.key, message.value))
+            count(len(batch))
+
+        handler = {"single": single, "plain": plain, "batches": batches}[kind]
+        worker.on(topic, batch=500 if kind == "batches" else None)(handler)
+        await worker.run(lambda _: None)
+        speed = watch.speed()
+        assert schema.ask("SELECT count(*) FROM effects")[0][0] >= watch.messages
+        return speed
+
+    return measure
+
+
 def faststream(bootstrap: str, topic: str, group: str, messages: int) -> Coroutine[Any, Any, Speed]:
     """FastStream, which commits after each message."""
     from faststream import AckPolicy
@@ -105,7 +148,7 @@ def faststream(bootstrap: str, topic: str, group: str, messages: int) -> Corouti
     return measure()
 
 
-def rows(redis: str | None) -> list[Row]:
+def rows(redis: str | None, postgresql: postgresql_server.PostgresqlServer | None) -> list[Row]:
     stores = {"SQLite": "sqlite:///{folder}/worker.sqlite", **({"Redis": redis} if redis else {})}
     found = [Row({"aiokafka": "aiokafka alone"}, partial(run, bare))]
     if find_spec("faststream"):
@@ -113,6 +156,9 @@ def rows(redis: str | None) -> list[Row]:
     for name, url in stores.items():
         found.append(Row({f"single-{name.lower()}": f"single handler, {name}"}, partial(run, ours(url))))
         found.append(Row({f"batches-{name.lower()}": f"batches of 500, {name}"}, partial(run, ours(url, 500))))
+    kinds = {"single": "single handler", "plain": "single plain handler", "batches": "batches of 500"}
+    for kind, title in kinds.items() if postgresql else ():
+        found.append(Row({f"inbox-{kind}": f"{title}, PostgreSQL inbox"}, partial(run, inbox(postgresql, kind))))
     return found
 
 
@@ -127,8 +173,12 @@ def main() -> None:
     parser.add_argument("--redis", metavar="URL", help="a Redis to compare with, such as redis://127.0.0.1:6379/9")
     parser.add_argument("--profile", action="store_true", help="show where the time goes, once for each")
     options = parser.parse_args()
-    chosen = parser.choose(rows(options.redis), options.only)
-    with scratch() as folder, Served(folder, {"group.initial.rebalance.delay.ms": 0}, fsync="never") as broker:
+    postgresql = postgresql_server.find() and postgresql_server.PostgresqlServer(fsync="on", shared_buffers="128MB")
+    chosen = parser.choose(rows(options.redis, postgresql), options.only)
+    with scratch() as folder, ExitStack() as servers:
+        broker = servers.enter_context(Served(folder, {"group.initial.rebalance.delay.ms": 0}, fsync="never"))
+        if postgresql and any(key.startswith("inbox") for row in chosen for key in row.titles):
+            servers.enter_context(postgresql)
         fill(broker.bootstrap, options.messages)
         Table(options, ["messages/s", "per CPU second"]).describe(chosen, broker.bootstrap, options.messages)
         for row in chosen if options.profile else ():

@@ -118,7 +118,8 @@ numbers = iter(range(10**9))
 @pytest.mark.parametrize(
     "stores",
     [
-        *("memory", "sqlite", "postgresql", "redis"),
+        *("memory", "sqlite", "redis"),
+        pytest.param("postgresql", marks=pytest.mark.nightly),
         *(pytest.param(kind, marks=pytest.mark.nightly) for kind in ("redis-sentinel", "redis-cluster", "valkey")),
         *(pytest.param(kind, marks=pytest.mark.nightly) for kind in ("valkey-sentinel", "valkey-cluster")),
     ],

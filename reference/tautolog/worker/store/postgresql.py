@@ -10,19 +10,21 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import json
 import logging
 import math
 import re
 import secrets
+import time
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
-from functools import partial
+from functools import lru_cache, partial
 from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 
 import psycopg
-from attrs import Factory, asdict, define
+from attrs import Factory, define
 from psycopg import pq
 from psycopg.pq.abc import PGresult
 
@@ -58,6 +60,8 @@ OWN_CONNECTIONS = 3
 ANSWER_SECONDS = 10.0
 COMMIT_SECONDS = 60.0
 """A commit gets more time, because it runs the deferred triggers of the handler."""
+CHECKED_SECONDS = 0.1
+"""For this time after a commit, the next run begins without a check of the leases. Only the check of its own commit must be exact."""
 RETRY_SECONDS = 0.5
 CLEAN_SECONDS, CLEAN_IDS = 60.0, 10_000
 """How often expired rows are deleted, and how many ids at once."""
@@ -76,10 +80,19 @@ REFUSED_LOGIN = re.compile(
 
 @define
 class Committed:
-    """The offsets of a partition that the database must have, and the number of opened connections when this was last checked."""
+    """What this worker has seen of a partition.
+
+    Attributes:
+        opened: The number of opened connections when `finished` was last compared with the database.
+        finished: The offsets that the database must have.
+        held, time: The leases of the last commit, and when it was sent.
+
+    """
 
     opened: int
     finished: list[range] = Factory(list)
+    held: Mapping[str, int] | None = None
+    time: float = 0.0
 
 
 class PostgresqlStore(Store):
@@ -91,11 +104,13 @@ class PostgresqlStore(Store):
         self._conninfo = conninfo_of(url)
         self._group = _literal(_stored(group))
         self._schema = ""
+        self._fenced = ""  # the first arguments of the functions that lock the group
         self._own: Pool
         self._handlers: Pool
         self._committed: dict[str, Committed] = {}
         self._ending: set[asyncio.Task[None]] = set()
         self._next_cleaning = 0.0
+        self._tickets = itertools.count(secrets.randbits(62))
 
     async def open(self) -> None:
         """Connect, and create the tables unless a schema of the `search_path` has them."""
@@ -179,15 +194,20 @@ class PostgresqlStore(Store):
 
         Raises `RolledBack` after a deadlock, a serialisation failure or a broken connection, whatever the block has made of it.
         """
-        ticket = secrets.randbits(63)
-        begin = [
-            self._call("begin", self._leases(held), _texts(map(str, progress.finished)), str(ticket)),
-            f"DECLARE tautolog CURSOR WITH HOLD FOR SELECT {self._schema}.tautolog_refuse_commit()",
-        ]
+        ticket = next(self._tickets)
+        leases = f"{_texts(held)},{_numbers(held.values())}"
+        locks = [ticket, *(_lock(self._schema, self._group, str(partition)) for partition in progress.finished)]
+        committed = self._committed.get(str(next(iter(progress.finished)))) if len(progress.finished) == 1 else None
+        if committed and committed.held == held and time.monotonic() < committed.time + CHECKED_SECONDS:
+            first = "SELECT " + ",".join([f"pg_advisory_xact_lock_shared('{lock}')" for lock in locks])
+        else:
+            first = self._call("begin", self._group, leases, _numbers(locks))
+        begin = [first, f"DECLARE tautolog CURSOR WITH HOLD FOR SELECT {self._schema}.tautolog_refuse_commit()"]
         link, _ = await self._ask(self._handlers, ";".join(["BEGIN", *begin]))
         run = Run(link, begin, partial(self._abandon, ticket))
         try:
-            await self._check_committed(progress, held)
+            if committed and committed.opened != self._handlers.opened:
+                await self._compare(committed, progress, held)
             try:
                 yield run
             except Exception as error:
@@ -197,18 +217,21 @@ class PostgresqlStore(Store):
                 raise
             run.seal()
             _check_end(run)
+            sent = time.monotonic()
             try:
-                await link.ask(self._committing(progress, held), COMMIT_SECONDS)
+                await link.ask(self._committing(progress, held, leases), COMMIT_SECONDS)
             except psycopg.Error as error:
                 if not link.broken:
                     raise self._refusal_of_commit(error) from None
                 if not await self._was_committed(ticket, progress):
                     raise RolledBack(error) from None
-            for partition, finished in progress.finished.items():
-                if committed := self._committed.get(str(partition)):
-                    committed.finished = union(committed.finished, finished)
+            if committed:
+                committed.finished = union(committed.finished, *progress.finished.values())
+                committed.held, committed.time = held, sent
         except Exception:
             run.seal()
+            if committed:
+                committed.held = None
             if not run.revoked and not run.busy:
                 with contextlib.suppress(psycopg.Error):
                     await link.ask("ROLLBACK", ANSWER_SECONDS)
@@ -226,7 +249,8 @@ class PostgresqlStore(Store):
         names = sorted(set(names))  # all workers lock the rows in the same order
         if not names:
             return {}
-        arguments = self._group, _texts(names), _literal(_stored(owner)), repr(float(seconds)), str(force)
+        locks = _numbers(_lock(self._schema, self._group, name) for name in names)
+        arguments = self._fenced, _texts(names), locks, _literal(_stored(owner)), repr(float(seconds)), str(force)
         rows = await self._rows(self._call("lease", *arguments))
         if force:  # the worker opens these partitions, and reads what the database has
             self._committed |= {name: Committed(self._handlers.opened) for name in names}
@@ -245,7 +269,7 @@ class PostgresqlStore(Store):
         """Replace the row of this worker. A worker calls this regularly, so it also closes idle connections."""
         self._own.shrink()
         self._handlers.shrink()
-        worker, text = _literal(_stored(status.worker)), _literal(json.dumps(asdict(status)))
+        worker, text = _literal(_stored(status.worker)), _literal(status.stored())
         await self._rows(f"""
             SET LOCAL synchronous_commit = off;
             INSERT INTO {self._schema}.tautolog_workers
@@ -256,7 +280,7 @@ class PostgresqlStore(Store):
     async def workers(self) -> list[WorkerStatus]:
         """Return the reports that have not expired."""
         select = f"SELECT status FROM {self._schema}.tautolog_workers WHERE grp = {self._group} AND expires > now()"
-        reports = [WorkerStatus(**json.loads(status)) for (status,) in await self._rows(select)]
+        reports = [WorkerStatus.from_stored(status) for (status,) in await self._rows(select)]
         return sorted(reports, key=lambda report: report.worker)
 
     async def _find_tables(self) -> None:
@@ -282,6 +306,7 @@ class PostgresqlStore(Store):
                     f"let an administrator run {SCHEMA}"
                 )
         self._schema = schema
+        self._fenced = f"{self._group},'{_lock(schema, self._group, '')}'"
         ((version,),) = await self._rows(self._call("version"))
         if int(version) != VERSION:
             raise StoreError(
@@ -333,14 +358,12 @@ class PostgresqlStore(Store):
             return RolledBack(error)
         return self._lost(error) or (StoreError(ENDED) if error.sqlstate == NO_CURSOR else error)
 
-    async def _check_committed(self, progress: Progress, held: Mapping[str, int]) -> None:
+    async def _compare(self, committed: Committed, progress: Progress, held: Mapping[str, int]) -> None:
         """A new connection may lead to another primary. It must have the earlier effects of a key before the next one is written."""
         opened = self._handlers.opened
-        for partition in progress.finished:
-            if (committed := self._committed.get(str(partition))) and committed.opened != opened:
-                if committed.finished:
-                    await self._rows(self._saving(Progress({partition: []}), held))
-                committed.opened = opened
+        if committed.finished:
+            await self._rows(self._saving(Progress({partition: [] for partition in progress.finished}), held))
+        committed.opened = opened
 
     async def _was_committed(self, ticket: int, progress: Progress) -> bool:
         """Find out the result of a commit that got no answer. The server may still receive it, so its session is ended first."""
@@ -378,9 +401,6 @@ class PostgresqlStore(Store):
     def _call(self, function: str, *arguments: str) -> str:
         return f"SELECT {self._schema}.tautolog_{function}({','.join(arguments)})"
 
-    def _leases(self, held: Mapping[str, int]) -> str:
-        return f"{self._group},{_texts(held)},{_numbers(held.values())}"
-
     def _adding_ids(self, ids: Collection[str]) -> str:
         return self._call("add_ids", self._group, _numbers(map(_hash, ids)), str(KEEP_IDS_SECONDS)) if ids else ""
 
@@ -389,16 +409,17 @@ class PostgresqlStore(Store):
         for partition in progress.partitions():
             committed = self._committed.get(str(partition)) if str(partition) in held else None
             changes.append(_change(progress, partition, committed.finished if committed else []))
-        return (
-            f"{self._call('save', self._leases(held), _literal(json.dumps(changes)))};{self._adding_ids(progress.ids)}"
-        )
+        saving = self._call("save", self._fenced, _texts(held), _numbers(held.values()), _literal(json.dumps(changes)))
+        return f"{saving};{self._adding_ids(progress.ids)}"
 
-    def _committing(self, progress: Progress, held: Mapping[str, int]) -> str:
+    def _committing(self, progress: Progress, held: Mapping[str, int], leases: str) -> str:
         """Deferred triggers run first, because they may wait for other transactions, and a new owner waits for the rest."""
-        if len(progress.finished) == 1 and progress == Progress(progress.finished, progress.ids):
+        others = progress.attempts or progress.dead or progress.notes or progress.open or progress.reopened
+        if len(progress.finished) == 1 and not others:
             (((topic_id, number), finished),) = progress.finished.items()
-            place = f"{_literal(_stored(topic_id))},{number:d},'{_ranges(finished)}'"
-            adding = f"{self._call('finish', self._leases(held), place)};{self._adding_ids(progress.ids)}"
+            ends = _numbers([end for one in finished if one for end in (one.start, one.stop)])
+            finishing = self._call("finish", self._fenced, leases, _literal(_stored(topic_id)), f"{number:d}", ends)
+            adding = f"{finishing};{self._adding_ids(progress.ids)}"
         else:
             adding = self._saving(progress, held)
         return f"CLOSE tautolog;SET CONSTRAINTS ALL IMMEDIATE;RESET ROLE;{adding};COMMIT"
@@ -429,6 +450,13 @@ def _is_passing(error: psycopg.Error) -> bool:
     return (error.sqlstate or "").startswith(PASSING)
 
 
+@lru_cache(1024)
+def _lock(schema: str, group: str, name: str) -> int:
+    """The key of the advisory lock for a partition, or with the empty name for the group."""
+    return _hash(json.dumps(["tautolog", schema, group, name]))
+
+
+@lru_cache(1024)
 def _stored(name: str) -> str:
     r"""A name as every database can store it: short, in ASCII, and without NUL. Different names stay different.
 
@@ -445,11 +473,17 @@ def _literal(text: str) -> str:
 
 
 def _texts(names: Iterable[str]) -> str:
-    return f"ARRAY[{','.join(_literal(_stored(name)) for name in names)}]::text[]"
+    """An array. As a literal, it costs the server less than `ARRAY[...]`."""
+    return _literal("{" + ",".join(map(_element, names)) + "}")
+
+
+@lru_cache(1024)
+def _element(name: str) -> str:
+    return json.dumps(_stored(name))  # an array escapes quotes and backslashes as JSON does
 
 
 def _numbers(numbers: Iterable[int]) -> str:
-    return "'{" + ",".join(f"{number:d}" for number in numbers) + "}'"
+    return "'{" + ",".join([f"{number:d}" for number in numbers]) + "}'"
 
 
 def _ranges(ranges: Iterable[range]) -> str:

@@ -34,29 +34,30 @@ CREATE TABLE tautolog_workers (
     grp text, worker text, expires timestamptz NOT NULL, status text NOT NULL, PRIMARY KEY (grp, worker)
 );
 
--- The key of an advisory lock. The name '' stands for the whole group.
-CREATE FUNCTION tautolog_key(_grp text, _name text) RETURNS bigint LANGUAGE sql STABLE AS $$
-    SELECT hashtextextended('tautolog ' || current_schema()::text || ' ' || _grp || ' ' || _name, 0)
-$$;
+-- A `lock` is the key of an advisory lock, which the worker derives from the name of the group or of a partition. Calls that each
+-- message needs are assigned to `done`, because PERFORM takes longer.
 
-CREATE FUNCTION tautolog_check(_grp text, _names text[], _tokens bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION tautolog_check(_grp text, _names text[], _tokens bigint[]) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     FOR place IN 1 .. cardinality(_names) LOOP
-        IF NOT EXISTS (SELECT FROM tautolog_leases WHERE grp = _grp AND name = _names[place] AND token = _tokens[place]) THEN
+        PERFORM FROM tautolog_leases WHERE grp = _grp AND name = _names[place] AND token = _tokens[place];
+        IF NOT FOUND THEN
             RAISE 'the lease on % is held by another worker', _names[place] USING ERRCODE = 'TL001';
         END IF;
     END LOOP;
+    RETURN true;
 END $$;
 
 -- Checks the leases, and keeps them from changing their owner until the commit. The lock is an advisory one, because many
 -- transactions that share the lock of one row use up multixact ids. Only a transaction with an old snapshot needs that lock.
-CREATE FUNCTION tautolog_fence(_grp text, _names text[], _tokens bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION tautolog_fence(_grp text, _lock bigint, _names text[], _tokens bigint[]) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    done boolean := pg_advisory_xact_lock_shared(_lock) IS NULL;
 BEGIN
-    PERFORM pg_advisory_xact_lock_shared(tautolog_key(_grp, ''));
     IF current_setting('transaction_isolation') <> 'read committed' THEN
         PERFORM FROM tautolog_leases WHERE grp = _grp AND name = ANY (_names) ORDER BY name FOR KEY SHARE;
     END IF;
-    PERFORM tautolog_check(_grp, _names, _tokens);
+    RETURN tautolog_check(_grp, _names, _tokens);
 END $$;
 
 -- Ends the sessions whose transactions hold one of these advisory locks, as far as this user may.
@@ -79,17 +80,17 @@ BEGIN
 END $$;
 
 -- Begins the transaction of a handler. Nobody waits for its locks: they only let others find it, by its ticket or its partition.
-CREATE FUNCTION tautolog_begin(_grp text, _names text[], _tokens bigint[], _partitions text[], _ticket bigint)
-RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION tautolog_begin(_grp text, _names text[], _tokens bigint[], _locks bigint[]) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    done boolean;
 BEGIN
-    IF current_setting('transaction_read_only')::boolean THEN
+    IF current_setting('transaction_read_only') = 'on' THEN
         RAISE read_only_sql_transaction USING MESSAGE = 'the database is read-only';
     END IF;
-    PERFORM pg_advisory_xact_lock(_ticket), pg_advisory_xact_lock_shared(tautolog_key(_grp, _partitions[1]));
-    FOR place IN 2 .. cardinality(_partitions) LOOP
-        PERFORM pg_advisory_xact_lock_shared(tautolog_key(_grp, _partitions[place]));
+    FOR place IN 1 .. cardinality(_locks) LOOP
+        done := pg_advisory_xact_lock_shared(_locks[place]) IS NULL;
     END LOOP;
-    PERFORM tautolog_check(_grp, _names, _tokens);
+    RETURN tautolog_check(_grp, _names, _tokens);
 END $$;
 
 -- The query of a cursor WITH HOLD, which PostgreSQL runs at COMMIT. The worker closes the cursor before its own COMMIT.
@@ -113,19 +114,22 @@ BEGIN
     ON CONFLICT (grp, hash) DO UPDATE SET expires = excluded.expires;
 END $$;
 
--- Adds the finished offsets to the transaction of a handler.
+-- Adds the finished offsets to the transaction of a handler. `_ends` has the start and the stop of each range.
 CREATE FUNCTION tautolog_finish(
-    _grp text, _names text[], _tokens bigint[], _topic_id text, _number integer, _finished int8multirange
+    _grp text, _lock bigint, _names text[], _tokens bigint[], _topic_id text, _number integer, _ends bigint[]
 ) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    done boolean := tautolog_fence(_grp, _lock, _names, _tokens);
 BEGIN
-    PERFORM tautolog_fence(_grp, _names, _tokens);
-    INSERT INTO tautolog_commits AS old
-    SELECT _grp, _topic_id, _number, lower(offsets), upper(offsets) FROM unnest(_finished) offsets
-    ON CONFLICT (grp, topic_id, number, start) DO UPDATE SET stop = greatest(old.stop, excluded.stop);
+    FOR place IN 1 .. cardinality(_ends) BY 2 LOOP
+        INSERT INTO tautolog_commits AS old VALUES (_grp, _topic_id, _number, _ends[place], _ends[place + 1])
+        ON CONFLICT (grp, topic_id, number, start) DO UPDATE SET stop = greatest(old.stop, excluded.stop);
+    END LOOP;
 END $$;
 
 -- Merges changes into the rows of partitions. `expected` has the offsets whose commit the worker has seen.
-CREATE FUNCTION tautolog_save(_grp text, _names text[], _tokens bigint[], _changes jsonb) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION tautolog_save(_grp text, _lock bigint, _names text[], _tokens bigint[], _changes jsonb)
+RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     change record;
     known tautolog_partitions;
@@ -133,7 +137,7 @@ DECLARE
     stored int8multirange;
     merged int8multirange;
 BEGIN
-    PERFORM tautolog_fence(_grp, _names, _tokens);
+    PERFORM tautolog_fence(_grp, _lock, _names, _tokens);
     FOR change IN
         SELECT * FROM jsonb_to_recordset(_changes) AS (
             topic_id text, number integer, finished int8multirange, reopened int8multirange, expected int8multirange,
@@ -176,7 +180,7 @@ BEGIN
 END $$;
 
 -- Takes or renews leases, and returns the token of each, or NULL.
-CREATE FUNCTION tautolog_lease(_grp text, _names text[], _owner text, _seconds float8, _force boolean)
+CREATE FUNCTION tautolog_lease(_grp text, _lock bigint, _names text[], _locks bigint[], _owner text, _seconds float8, _force boolean)
 RETURNS SETOF bigint LANGUAGE plpgsql AS $$
 DECLARE
     wanted text;
@@ -193,15 +197,16 @@ BEGIN
         PERFORM tautolog_add_ids(_grp, '{}', 0);
     END IF;
     IF taking THEN -- wait for the commits that have passed tautolog_fence
-        PERFORM pg_advisory_xact_lock(tautolog_key(_grp, ''));
+        PERFORM pg_advisory_xact_lock(_lock);
     END IF;
-    FOREACH wanted IN ARRAY _names LOOP
+    FOR place IN 1 .. cardinality(_names) LOOP
+        wanted := _names[place];
         INSERT INTO tautolog_leases AS old VALUES (_grp, wanted, _owner, until)
         ON CONFLICT (grp, name) DO UPDATE SET owner = _owner, expires = until
         WHERE old.owner <> _owner AND taking AND (_force OR old.expires <= now());
         IF FOUND THEN -- the token is drawn while the row is locked, so it is greater than that of each earlier owner
             UPDATE tautolog_leases SET token = DEFAULT WHERE grp = _grp AND name = wanted RETURNING token INTO granted;
-            taken := taken || tautolog_key(_grp, wanted);
+            taken := taken || _locks[place];
         ELSE
             UPDATE tautolog_leases SET expires = until WHERE grp = _grp AND name = wanted AND owner = _owner
             RETURNING token INTO granted;
@@ -233,11 +238,10 @@ DO $$
 DECLARE
     name text;
 BEGIN
-    FOREACH name IN ARRAY '{begin,end,add_ids,finish,save,lease,clean}'::text[] LOOP
+    FOREACH name IN ARRAY '{begin,finish,end,add_ids,save,lease,clean}'::text[] LOOP
         EXECUTE format(
-            'ALTER FUNCTION %1$I.%2$I SET search_path = %1$I SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off '
-            'SET lock_timeout = 5000',
-            current_schema(), 'tautolog_' || name
+            'ALTER FUNCTION %1$I.%2$I SET search_path = %1$I SET enable_seqscan = off %3$s', current_schema(), 'tautolog_' || name,
+            CASE WHEN name NOT IN ('begin', 'finish') THEN 'SET enable_bitmapscan = off SET jit = off SET lock_timeout = 5000' END
         );
     END LOOP;
 END $$;

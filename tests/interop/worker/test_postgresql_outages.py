@@ -1,0 +1,252 @@
+"""The PostgreSQL store while connections break, the server stands still or is killed, and a standby takes over."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+import signal
+import sys
+
+import psycopg
+import pytest
+
+from support.postgresql_server import MISSING, PostgresqlServer, Schema, find, unprivileged
+from support.postgresql_shop import INSERT, ORDERS, Shop
+from support.workers import Environment, until
+from tautolog.local import process
+from tautolog.local.ports import free_port
+from tautolog.worker.store import LeaseLost, Progress, RolledBack, StoreUnavailable, open_store
+from tautolog.worker.store import postgresql as module
+
+
+@pytest.fixture
+def stack(run):
+    with contextlib.ExitStack() as stack:
+        yield stack
+
+
+class Proxy:
+    """Breaks the client's connection at the next commit. The server gets the commit `before` or `after` that, or `never`."""
+
+    def __init__(self, port, arrives):
+        self.port = port
+        self.arrives = arrives
+        self.late = asyncio.Event()
+        self.connections = []
+
+    async def connect(self, reader, writer):
+        self.connections.append(asyncio.current_task())
+        answers, server = await asyncio.open_connection("127.0.0.1", self.port)
+        copying = asyncio.create_task(self.copy(answers, writer))
+        with contextlib.suppress(ConnectionError), contextlib.closing(writer), contextlib.closing(server):
+            while (data := await reader.read(1 << 16)) and b"CLOSE tautolog" not in data:
+                server.write(data)
+            copying.cancel()
+            await asyncio.wait([copying])
+            if data and self.arrives == "after":
+                writer.close()
+                await self.late.wait()
+            if data and self.arrives != "never":
+                server.write(data)
+                await answers.read(1 << 16)
+
+    async def copy(self, answers, writer):
+        with contextlib.suppress(ConnectionError):
+            while data := await answers.read(1 << 16):
+                writer.write(data)
+
+
+@pytest.mark.parametrize(("arrives", "effects"), [("before", [0]), ("after", []), ("never", [])])
+def test_commit_without_an_answer_gets_a_definite_result(postgresql, run, stack, arrives, effects):
+    shop, proxy = Shop(postgresql.schema(), run, stack), Proxy(postgresql.port, arrives)
+    listener = run(asyncio.start_server(proxy.connect, "127.0.0.1", 0))
+    stack.callback(listener.close)
+    direct = shop.store
+    shop.use(shop.schema.url.replace(str(postgresql.port), str(listener.sockets[0].getsockname()[1])))
+
+    async def insert():
+        async with shop.work(0, awaited=True) as connection:
+            await connection.execute(INSERT, [0])
+
+    with contextlib.nullcontext() if effects else pytest.raises(RolledBack):
+        run(insert())
+    proxy.late.set()
+    run(shop.store.close())
+    run(asyncio.wait(proxy.connections))
+    shop.store = direct
+    assert shop.state() == (effects, effects)
+
+
+def test_calls_end_while_the_server_stands_still(postgresql, run, stack, monkeypatch):
+    shop = Shop(postgresql.schema(), run, stack)
+    shop.handle(lambda connection: connection.execute(INSERT, [0]))
+    postgresql.signal(signal.SIGSTOP)
+    try:
+        with monkeypatch.context() as patch:
+            patch.setattr(module, "ANSWER_SECONDS", 0.05)
+            with pytest.raises(StoreUnavailable, match="no answer in time"):
+                run(shop.store.save(Progress(), shop.held))
+            with pytest.raises(StoreUnavailable, match="no answer in time"):
+                shop.handle(pytest.fail, 1)
+    finally:
+        postgresql.signal(signal.SIGCONT)
+    shop.handle(lambda connection: connection.execute(INSERT, [1]), 1)
+    assert shop.state() == ([0, 1], [0, 1])
+
+
+@pytest.mark.nightly
+def test_worker_notices_the_transactions_that_a_new_primary_lacks(postgresql, run, stack):
+    old = stack.enter_context(PostgresqlServer())
+    shop = Shop(old.schema(), run, stack)
+    port = free_port()
+    shop.use(shop.schema.url.replace(f":{old.port}", f":{port},127.0.0.1:{old.port}"))
+    shop.handle(lambda connection: connection.execute(INSERT, [0]))
+    new = stack.enter_context(PostgresqlServer(primary=old, port=port, primary_conninfo=""))  # it gets nothing more
+    shop.handle(lambda connection: connection.execute(INSERT, [1]), 1)
+    run(shop.store.save(Progress({ORDERS: [range(2)]}), shop.held))
+    old.kill()
+    with pytest.raises(StoreUnavailable, match="read-only"):
+        run(shop.store.load([ORDERS]))
+    assert new.ask("SELECT pg_promote()") == [(True,)]
+
+    async def answers():
+        with contextlib.suppress(StoreUnavailable):
+            return await shop.store.load([ORDERS])
+
+    run(until(answers))
+    with pytest.raises(LeaseLost, match="has lost committed transactions"):
+        shop.handle(pytest.fail, 2)
+    with pytest.raises(LeaseLost, match="has lost committed transactions"):
+        run(shop.store.save(Progress({ORDERS: [range(3)]}), shop.held))
+    shop.schema = Schema(new, shop.schema.name)
+    assert shop.state() == ([0], [0])
+    shop.held = run(shop.store.lease([str(ORDERS)], "a", 100, force=True))
+    shop.handle(lambda connection: connection.execute(INSERT, [1]), 1)
+    assert shop.state() == ([0, 1], [0, 1])
+
+
+@pytest.mark.nightly
+def test_store_works_behind_pgbouncer_in_transaction_mode(postgresql, run, stack):
+    program = shutil.which("pgbouncer") or pytest.skip("pgbouncer is not installed")
+    folder, port = postgresql.folder, free_port()
+    postgresql.ask("CREATE DATABASE pooled")
+    (folder / "pgbouncer.ini").write_text(
+        f"[databases]\npooled = host=127.0.0.1 port={postgresql.port} user=postgres\n"
+        f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n"
+        "pool_mode = transaction\ndefault_pool_size = 3\nserver_round_robin = 1\n"
+    )
+    schema = Schema(postgresql, "public")
+    schema.url = f"postgresql://postgres@127.0.0.1:{port}/pooled"
+    command = [*unprivileged(folder), program, str(folder / "pgbouncer.ini")]
+    bouncer = process.Program("PgBouncer", command, folder / "pgbouncer.log")
+    stack.callback(bouncer.end, signal.SIGQUIT)
+    bouncer.await_answer(lambda: psycopg.pq.PGconn.ping(schema.url.encode()) == psycopg.pq.Ping.OK)
+    shop = Shop(schema, run, stack)
+
+    async def many(first):
+        for offset in range(first, 200, 10):
+            async with shop.work(offset, awaited=True) as connection:
+                for _ in range(7):  # psycopg would prepare it
+                    await connection.execute(INSERT, [offset])
+                    await connection.rollback()
+                await connection.execute(INSERT, [offset])
+            await shop.store.save(Progress({ORDERS: [range(offset, offset + 1)]}), shop.held)
+
+    async def scenario():
+        await asyncio.gather(*map(many, range(10)))
+        async with shop.work(200, awaited=True) as connection, open_store(schema.url, "shop") as other:
+            await connection.execute(INSERT, [200])
+            await other.lease([str(ORDERS)], "b", 100, force=True)
+
+    with pytest.raises(RolledBack):
+        run(scenario())
+    assert shop.state() == (list(range(200)), list(range(200)))
+
+
+PARTITIONS, CUSTOMERS = 4, 20
+APP = """
+import asyncio, random, time
+from tautolog.worker import Worker
+
+worker = Worker("shop", concurrency=8, kafka={"session_timeout_ms": 2000, "heartbeat_interval_ms": 200})
+WRITE = '''
+    WITH counted AS (UPDATE customers SET orders = orders + 1 WHERE id = %s RETURNING *)
+    INSERT INTO effects SELECT id, %s, orders FROM counted
+'''
+
+def perhaps_fail():
+    if random.random() < 0.05:
+        raise OSError("after the effect")
+
+def plain(order):
+    order.transaction.execute(WRITE, (int(order.key), int(order.value)))
+    time.sleep(0.03)
+    perhaps_fail()
+
+async def awaited(order):
+    await order.transaction.execute(WRITE, (int(order.key), int(order.value)))
+    await asyncio.sleep(0.03)
+    perhaps_fail()
+
+worker.on("orders", first_delay=0.01, retries=20, id=ID)(HANDLER)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+@pytest.mark.parametrize(("handler", "identity"), [("awaited", "None"), ("plain", "lambda order: order.value")])
+def test_each_effect_happens_once_while_workers_broker_and_database_are_killed(
+    serve, tmp_path, stack, handler, identity
+):
+    if find() is None:
+        pytest.skip(MISSING)
+    orders, server = 2000, stack.enter_context(PostgresqlServer())
+    server.ask(f"CREATE TABLE customers AS SELECT generate_series(0, {CUSTOMERS - 1}) AS id, 0 AS orders")
+    server.ask("CREATE TABLE effects (customer integer, number integer, place integer)")
+    broker = serve(settings={"group.initial.rebalance.delay.ms": "0", "group.min.session.timeout.ms": "1000"})
+    (tmp_path / "app.py").write_text(APP.replace("HANDLER", handler).replace("=ID", f"={identity}"))
+    command = [sys.executable, "-m", "tautolog", "work", "app:worker", "--bootstrap", broker.bootstrap]
+    command += ["--guarantee", "inbox", "--store", server.url]
+    workers = []
+
+    def start():
+        workers.append(process.Program("the worker", command, tmp_path / "workers.log", folder=tmp_path))
+        stack.callback(workers[-1].end, signal.SIGKILL)
+
+    def count():
+        return server.ask("SELECT count(DISTINCT number) FROM effects")[0][0]
+
+    async def reach(number):
+        async with asyncio.timeout(200):
+            while count() < number:  # noqa: ASYNC110  # each look is a new session, which is too expensive for `until`
+                await asyncio.sleep(0.2)
+
+    async def scenario():
+        env = Environment(broker.bootstrap, partitions=PARTITIONS)
+        env.topic = "orders"
+        await env.create()
+        for partition in range(PARTITIONS):
+            numbers = range(partition, orders, PARTITIONS)
+            await env.send(*((b"%d" % (number % CUSTOMERS), b"%d" % number) for number in numbers), partition=partition)
+        start()
+        start()
+        for share in (0.1, 0.3):
+            await reach(share * orders)
+            server.kill()
+            server.start()
+            await reach((share + 0.1) * orders)
+            workers.pop(0).end(signal.SIGKILL)
+            start()
+        await reach(0.5 * orders)
+        broker.kill()
+        broker.restart()
+        await reach(0.7 * orders)
+        workers[0].send(signal.SIGSTOP)  # with open transactions, which lock the rows of customers
+        await reach(orders)
+        workers[0].send(signal.SIGCONT)
+
+    asyncio.run(scenario())
+    assert [worker.end() for worker in workers] == [0, 0]
+    expected = [(number % CUSTOMERS, number, number // CUSTOMERS + 1) for number in range(orders)]
+    assert server.ask("SELECT * FROM effects ORDER BY number") == expected
