@@ -6,7 +6,7 @@ trace of exactly the stated length. If the model is proved, the stated proof obl
 
 from __future__ import annotations
 
-from tautolog_spec.bugs import delivery, groups, quorum, remote_storage, replication, share, transactions
+from tautolog_spec.bugs import delay, delivery, groups, quorum, remote_storage, replication, share, transactions
 from tautolog_spec.bugs.bug import Bug
 from tautolog_spec.fixes import Fix
 
@@ -20,6 +20,7 @@ BUGS: tuple[Bug, ...] = (
     *share.BUGS,
     *transactions.BUGS,
     *delivery.BUGS,
+    *delay.BUGS,
 )
 """All bugs, grouped by model family, the oldest first."""
 

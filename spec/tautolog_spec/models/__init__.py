@@ -26,6 +26,7 @@ MODULES = {
     "groups-848": "groups_848",
     "share": "share",
     "delivery": "delivery",
+    "delay": "delay",
 }
 """The name of each model on the command line -> its module."""
 
