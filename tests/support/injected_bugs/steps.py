@@ -79,8 +79,8 @@ QUICK = {
     ),
     "earliest_offset_is_the_end": Edit(
         list_offsets._look_up,
-        "0, -1, log.start_offset, log",
-        "0, -1, end, log",
+        "0, -1, offset, partition",
+        "0, -1, end, partition",
         "1 reader",
         "ListOffsets for the timestamp -2",
     ),
@@ -330,7 +330,11 @@ MORE = {
         "its connection has ended",
     ),
     "search_misses_equal_timestamps": Edit(
-        lookup._search, "timestamp >= least", "timestamp > least", "1 admin retention", "ListOffsets for the timestamp"
+        lookup.search_batch,
+        "timestamp >= least",
+        "timestamp > least",
+        "1 admin retention",
+        "ListOffsets for the timestamp",
     ),
     "produce_does_not_wait_for_followers": Edit(
         _acks.DelayedAnswer.__init__, "if self._all_replicas else", "if False else", "3", "Produce is confirmed"

@@ -232,7 +232,7 @@ class Fetches:
                     left -= length
                     at_least_one = False
                     self._note_read(fetch, partition, request, data)
-                elif not at_least_one and request.fetch_offset < data.last_stable_offset:
+                elif not at_least_one and partition.log.start_offset <= request.fetch_offset < data.last_stable_offset:
                     unused += max(limit, 0)  # it has read the start of a batch that does not fit
                     left = 0 if unused > LARGEST_ANSWER else left
             if data.error_code or data.diverging_epoch is not NO_DIVERGENCE:

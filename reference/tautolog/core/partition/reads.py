@@ -5,6 +5,8 @@ Records below the local log come from the object store. Until they have arrived,
 
 from __future__ import annotations
 
+from typing import Final
+
 from tautolog.core.errors import ErrorCode
 from tautolog.core.log.integrity import DamagedData
 from tautolog.core.messages._base import Buffer
@@ -16,6 +18,9 @@ from tautolog.core.ports import StorageError
 from tautolog.core.records.batch import HEADER_SIZE, parse
 from tautolog.core.remote.cache import NotLoaded, Unreadable
 from tautolog.core.remote.reading import Read, RemoteReads
+
+MOST_LOADING: Final = 32
+"""The partitions of one fetch that wait for the store. The others come later, because each arrival lets the fetch read all again."""
 
 
 def is_at_end(partition: Partition, wanted: FetchPartition) -> bool:
@@ -79,7 +84,10 @@ def read_partition(
     aborted: list[AbortedTransaction] | None = [] if committed else None
     old: Read | None = None
     end = stable if committed else high_watermark
-    if offset < end and diverging is NO_DIVERGENCE and (at_least_one or max_bytes >= HEADER_SIZE):
+    has_room = (at_least_one or max_bytes >= HEADER_SIZE) and (
+        len(loading) < MOST_LOADING or offset >= log.start_offset
+    )
+    if offset < end and diverging is NO_DIVERGENCE and has_room:
         try:
             if offset < log.start_offset:
                 old = remote.read(partition, offset, max_bytes, end, at_least_one=at_least_one)

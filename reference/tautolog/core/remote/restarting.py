@@ -61,7 +61,8 @@ class Restarts:
 
     def holds_back(self, partition: Partition, state: image.Partition) -> bool:
         """Whether this broker is elected, but must not lead yet. Then the partition gets no new state until `place`."""
-        if state.leader != partition.node_id or partition.leads:
+        # Also if it leads now: a snapshot of the metadata can skip the epoch of another leader.
+        if state.leader != partition.node_id or (partition.leads and state.leader_epoch <= partition.leader_epoch):
             return False
         partition.remote = state.remote
         if partition not in self._writing and partition.continues_remote() and not _unended(partition):

@@ -6,6 +6,7 @@ from support.tiered_clients import MIB, TieredClients, fetch_request, offsets_of
 from support.tiered_world import TIERED, TOPIC, value_of
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.errors import ErrorCode
+from tautolog.core.partition import reads
 from tautolog.core.records.record import records
 from tautolog.core.remote import cache, keys
 from tautolog.core.store_calls import Get
@@ -212,7 +213,7 @@ def test_store_that_is_down_fails_only_old_reads():
 def test_many_readers_advance_with_a_small_cache(size):
     """Each reader is away while its range arrives, and the store is slower than its fetches."""
     world = with_large_segments(remote_read_cache_bytes=size, remote_fetch_max_wait_ms=10)
-    world.store_delay_ms, reads = 100, world.broker.replicas.remote_reads
+    world.store_delay_ms, remote = 100, world.broker.replicas.remote_reads
     positions, sizes = {first: first for first in range(0, 400, 40)}, []
     for _ in range(600):
         for first in list(positions):
@@ -220,12 +221,12 @@ def test_many_readers_advance_with_a_small_cache(size):
                 positions[first] = read[-1] + 1
             if positions[first] >= first + 80:
                 del positions[first]
-            sizes.append(reads.cache.size)
+            sizes.append(remote.cache.size)
     assert not positions
     assert max(sizes) <= size + 15_000  # one chunk, and its index
     assert len(world.gets) <= 4 * 20
     world.run(2 * cache.IDLE_MS + 1000)
-    assert reads.cache.size == 0
+    assert remote.cache.size == 0
 
 
 @pytest.mark.parametrize("threads", [1, 3])
@@ -258,3 +259,23 @@ def test_higher_rate_helps_at_once():
     assert not offsets_of(world.fetch(0))
     world.configure(Resource.BROKER, "", {"remote.log.manager.fetch.max.bytes.per.second": MIB})
     assert offsets_of(world.fetch(0, max_wait_ms=1000))
+
+
+def test_wide_fetch_asks_the_store_for_some_partitions_at_a_time(monkeypatch):
+    monkeypatch.setattr(reads, "MOST_LOADING", 2)
+    world = TieredClients()
+    positions = dict.fromkeys("abcde", 0)
+    for topic in positions:
+        world.try_create(TIERED, topic)
+        for number in range(4):
+            world.append([(None, value_of(number))], topic)
+    world.run(2000)
+    world.gets.clear()
+    world.store_delay_ms = 400
+    world.send(1, 1, 12, fetch_request(positions), lambda _: None)
+    world.run(300)
+    assert len(world.gets) == 2
+    for _ in range(20):
+        answer = world.ask(1, 1, 12, fetch_request(positions))
+        positions |= {one.topic: read[-1] + 1 for one in answer.responses if (read := offsets_of(one.partitions[0]))}
+    assert positions == dict.fromkeys("abcde", 4)

@@ -146,6 +146,30 @@ def test_unclean_leader_does_not_lead_without_the_store():
     leads_correctly(world, follower, kept[:-1])
 
 
+def test_leader_that_has_missed_the_epoch_of_another_one_continues_at_the_remote_end():
+    """Its metadata jumps from its old epoch to its new one, as after a snapshot."""
+    world, leader, follower = new_world(UNCLEAN)
+    old, former = world.partition, world.processes[leader]
+    world.stop(follower)
+    world.send_as(9, 0)
+    tell, former.broker.metadata._tell = former.broker.metadata._tell, lambda _changes: None
+    former.paused = True
+    world.processes[follower].start()
+    assert world.run(20_000, lambda: world.leader(TOPIC, 0) == follower)
+    world.run(1000)
+    former.up = False
+    kept = write_history(world)
+    world.processes[follower].kill()
+    former.up = True
+    former.resume()
+    assert world.run(30_000, lambda: world.leader(TOPIC, 0) == leader)
+    world.run(500)
+    assert old.leads
+    former.broker.metadata._tell = tell
+    former.step(lambda _now: former.broker.metadata.publish())
+    leads_correctly(world, leader, kept[:-1])
+
+
 def test_unclean_leader_uses_no_deleted_offset_again():
     world, leader, follower = new_world(UNCLEAN)
     world.stop(follower)
