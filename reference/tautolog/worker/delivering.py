@@ -32,7 +32,8 @@ log = logging.getLogger("tautolog.worker")
 
 LOOK_SECONDS = 3.0
 """After this time without an acknowledgement, the cluster is asked why. A broker that creates topics has done so by then."""
-RETRY_SECONDS = 0.2
+FIRST_DELAY, LONGEST_DELAY = 0.1, 2.0
+"""The delay before failed records are sent again grows from the first to the second."""
 
 Failures = list[tuple[Record, KafkaError]]
 Result = TypeVar("Result")
@@ -112,6 +113,7 @@ class Sender:
 
     async def deliver(self, records: Sequence[Record], turn: asyncio.Lock | None = None) -> None:
         """Write the records in this order. Calls with the same `turn` give their records to the producer in the order of the calls."""
+        delay = FIRST_DELAY
         while failures := await self._try(self._shared, records, turn):
             if any(may_be_refusal(error) for _, error in failures):  # the cause may be another record of the batch
                 async with self._alone:
@@ -119,7 +121,8 @@ class Sender:
                         await self._deliver_alone(record)
                 return
             records = [record for record, _ in failures]
-            await asyncio.sleep(RETRY_SECONDS)
+            await asyncio.sleep(delay)
+            delay = min(2 * delay, LONGEST_DELAY)
 
     async def close(self) -> None:
         """Close the connections."""

@@ -65,8 +65,7 @@ class Record(NamedTuple):
 class Outbox(Revocable):
     """The records that one run of a handler sends. They are written only if the run succeeds.
 
-    `owner` is the `Outgoing` of the worker, or its group in a process of `pool.py`. Another worker may have another cluster, so
-    its records do not belong here.
+    `owner` is the `Outgoing` of the worker.
     """
 
     def __init__(self, owner: object = None) -> None:
@@ -77,6 +76,10 @@ class Outbox(Revocable):
     def seal(self) -> None:
         """Refuse all further records."""
         self.open = False
+
+    def is_for(self, outgoing: Any) -> bool:
+        """Whether the records of a worker belong to this run. Another worker may have another cluster."""
+        return outgoing is self.owner
 
     def add(self, record: Record) -> bool:
         """Add a record, and return whether the run has taken it."""

@@ -125,7 +125,7 @@ class Pool:
         self._count = subscription.processes or 0
         self._idle: asyncio.Queue[_Child] = asyncio.Queue()
         try:
-            self._setup = pickle.dumps((group, subscription.handler))
+            self._setup = pickle.dumps((group, self._topic, subscription.handler))
         except Exception as error:  # pickle runs code of the user
             raise self._refusal(f"the handler cannot be pickled ({reason(error)})") from error
 

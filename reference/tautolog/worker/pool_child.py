@@ -1,6 +1,6 @@
 """A process of `pool.py`, and what the two send each other: pickles, each after its length.
 
-The first request has the group and the handler, and its answer is the text of a problem, or empty. Each further one is a run.
+The first request has the group, the topic and the handler, and its answer is the text of a problem, or empty. Each further one is a run.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tautolog.worker import tracing
 from tautolog.worker.dead_letters import reason
 from tautolog.worker.errors import Reject, Retry
 from tautolog.worker.message import CURRENT_RUN, Headers, Message, Outbox, Record
-from tautolog.worker.sending import Sent
+from tautolog.worker.sending import Outgoing, Sent
 
 LENGTH = Struct(">Q")
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
@@ -90,6 +90,15 @@ class Answer(NamedTuple):
 
 
 class _ChildOutbox(Outbox):
+    def __init__(self, group: str, topic: str) -> None:
+        super().__init__()
+        self._group = group
+        self._topic = topic
+
+    def is_for(self, outgoing: Outgoing) -> bool:
+        """The import has made another `Worker`. It may lack the handler, or have a group with a random name."""
+        return outgoing.group == self._group or self._topic in outgoing.topics
+
     def trace(self, record: Record) -> None:
         """The worker makes the spans of records, because this process may have no tracer provider."""
 
@@ -134,17 +143,16 @@ def main(connection: socket.socket) -> None:
 
         setup = receive()
         try:
-            group, handler = pickle.loads(setup)  # noqa: S301  # from our own parent
+            group, topic, handler = pickle.loads(setup)  # noqa: S301  # from our own parent
         except BaseException as error:  # noqa: BLE001  # it imports a module of the user
             answer(reason(error).encode())
             return
         answer(b"")
         while True:
-            answer(pickle.dumps(copy_context().run(_run, group, handler, receive())))
+            answer(pickle.dumps(copy_context().run(_run, _ChildOutbox(group, topic), handler, receive())))
 
 
-def _run(group: str, handler: Callable[[Any], object], data: bytes) -> Answer:
-    outbox = _ChildOutbox(group)  # this process has its own copy of the `Worker`
+def _run(outbox: Outbox, handler: Callable[[Any], object], data: bytes) -> Answer:
     CURRENT_RUN.set(outbox)
     try:
         request: Request = pickle.loads(data)  # noqa: S301  # as above

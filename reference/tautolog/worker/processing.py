@@ -30,7 +30,7 @@ from tautolog.worker.message import Message, Outbox, Record, names
 from tautolog.worker.offsets import to_ranges
 from tautolog.worker.options import Guarantee
 from tautolog.worker.retries import FIRST_RUN, Pending
-from tautolog.worker.sending import Outgoing, add_ids
+from tautolog.worker.sending import Outgoing, add_ids, remove_copied_ids
 from tautolog.worker.steps import NotNow, Unfit, through
 from tautolog.worker.store import (
     DeadLetter,
@@ -282,9 +282,7 @@ class Processor:
         elif self._guarantee == "transactional":
             offsets, outbox = [message.offset for message in messages], Outbox(self._outgoing)
             await self._call_with(job, messages, outbox, outbox)
-            for record in outbox.records:
-                if record.topic == partition.subscription.topic:  # else the worker would skip it as a copy of its cause
-                    record.fields["headers"] = [one for one in record.fields["headers"] if one[0] != ID_HEADER]
+            remove_copied_ids(outbox.records, partition.subscription.topic, messages)
             partition.finish_with(offsets, outbox.records)
         else:
             await self._deliver(await self._call(job, messages), messages)

@@ -56,8 +56,14 @@ class JobQueue(asyncio.Queue[Job]):
     def __init__(self, subscriptions: Collection[Subscription], tasks: int) -> None:
         super().__init__()
         self._queue = Levels({one.priority for one in subscriptions}, tasks)  # as in asyncio's own subclasses
-        self._free = {one.topic: one.processes for one in subscriptions if one.processes}
+        self._processes = {one.topic: one.processes for one in subscriptions if one.processes}
+        self._free = dict(self._processes)
         self._held: dict[str, deque[Job]] = {topic: deque() for topic in self._free}
+
+    @property
+    def busiest_pool(self) -> float:
+        """The greatest share of the processes of a topic that have a job."""
+        return max((1 - self._free[topic] / count for topic, count in self._processes.items()), default=0.0)
 
     def put_nowait(self, job: Job) -> None:
         """Add a job."""

@@ -34,6 +34,7 @@ class Runners:
         self._runners: dict[asyncio.Task[None], Runner] = {}
         self._witness: asyncio.Task[object]
         self._busy_tasks = count
+        self._busy_share = 1.0
         self._busy_seconds = 0.0
         self._counted_until = 0.0
         self._tasks: asyncio.TaskGroup
@@ -54,16 +55,17 @@ class Runners:
 
     @property
     def busy_seconds(self) -> float:
-        """The used capacity since the start, in seconds. All of it is used while every task has a job."""
+        """The used capacity since the start, in seconds. All of it is used while every task, or every process of a pool, has a job."""
         self._count_time()
         return self._busy_seconds
 
     def _count_time(self, change: int = 0) -> None:
         """Count the time since the last call. Then change the number of tasks that have a job."""
         now = asyncio.get_running_loop().time()
-        self._busy_seconds += (now - self._counted_until) * self._busy_tasks / self.count
+        self._busy_seconds += (now - self._counted_until) * self._busy_share
         self._counted_until = now
         self._busy_tasks += change
+        self._busy_share = max(self._busy_tasks / self.count, self._ordered.busiest_pool if self._ordered else 0.0)
 
     @property
     def running(self) -> list[Job]:

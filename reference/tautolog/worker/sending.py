@@ -15,7 +15,7 @@ import os
 import threading
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Container, Coroutine, Generator, Iterable, Mapping, Sequence
 from contextvars import Context
 from datetime import timedelta
 from hashlib import blake2b
@@ -86,6 +86,16 @@ def add_ids(records: Sequence[Record], group: str, causes: Sequence[Message]) ->
             (ID_HEADER, b"%b-%d" % (content, seen[content])),
             (ID_TOPIC_HEADER, record.topic.encode()),
         ]
+
+
+def remove_copied_ids(records: Sequence[Record], own_topic: str, causes: Sequence[Message]) -> None:
+    """For "transactional": a record that carries an id back to the topic of this id would be skipped there as a repetition."""
+    if not records:
+        return
+    of_ids = {content for one in causes for name, content in one.headers if name == ID_TOPIC_HEADER}
+    for record in records:
+        if record.topic == own_topic or (of_ids and record.topic.encode() in of_ids):
+            record.fields["headers"] = [one for one in record.fields["headers"] if one[0] != ID_HEADER]
 
 
 class Sent(Coroutine[Any, Any, None]):
@@ -166,8 +176,8 @@ class Outgoing:
     """The records that one `Worker` sends. It connects with the first record, from any thread and any event loop.
 
     `new_sender` is called once in each event loop. `timeout` returns the seconds that a caller outside of handlers waits.
-    `group` is the group of the worker.
     `clock_ms` returns the time from which delays count.
+    By `group` and `topics`, a process of `pool.py` recognises its own copy of the worker.
     """
 
     def __init__(
@@ -180,12 +190,13 @@ class Outgoing:
         self._new_sender = new_sender
         self._timeout = timeout
         self.group = ""
+        self.topics: Container[str] = ()
         self._loops: dict[asyncio.AbstractEventLoop, _InLoop] = {}
 
     def send(self, record: Record) -> Sent:
         """Add the record to the current run. Outside of runs, begin to write it; without an event loop, wait for the answer."""
         outbox = CURRENT_RUN.get()
-        if outbox is not None and outbox.owner in (self, self.group):
+        if outbox is not None and outbox.is_for(self):
             if not outbox.add(record):
                 raise SendError(OUTLIVED)
             return Sent()

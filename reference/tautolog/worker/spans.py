@@ -62,7 +62,7 @@ def _attributes(messages: Sequence[Message], *, batch: bool) -> dict[str, Any]:
     if batch:
         found["messaging.batch.message_count"] = len(messages)
     if len(messages) == 1:
-        found["messaging.kafka.offset"] = first.offset
+        found["messaging.kafka.offset"] = first.original_offset
         if first.value is None:
             found["messaging.kafka.message.tombstone"] = True
         if first.key is not None and len(first.key) <= LONGEST_KEY:

@@ -101,7 +101,7 @@ class Worker:
             lambda: running.new_sender(options_of(self)),
             lambda: self.kafka.get("request_timeout_ms", DEFAULTS["request_timeout_ms"]) / 1000,
         )
-        self.outgoing.group = group
+        self.outgoing.group, self.outgoing.topics = group, self.subscriptions
         self._stopping = Stopping()
 
     def on(

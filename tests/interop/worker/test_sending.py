@@ -83,6 +83,26 @@ def test_handler_sends_to_its_own_topic_with_copied_headers_and_without_await(br
     assert len(set(asyncio.run(scenario()))) == 4
 
 
+def test_record_that_returns_to_its_topic_with_copied_headers_is_no_repetition(broker):
+    async def scenario():
+        shop, out = await created(broker.bootstrap)
+        worker, runs = shop.worker(guarantee="transactional"), []
+
+        @worker.on(out)
+        @worker.on(shop.topic)
+        async def pass_on(message):
+            runs.append(message.topic)
+            if len(runs) < 3:
+                await worker.send(shop.topic if message.topic == out else out, message.value, headers=message.headers)
+
+        await worker.send(shop.topic, "ball", headers={"tautolog.id": "1", "tautolog.id.topic": shop.topic})
+        async with running(worker):
+            await until(lambda: len(runs) == 3)
+        assert runs == [shop.topic, out, shop.topic]
+
+    asyncio.run(scenario())
+
+
 def test_only_the_message_whose_record_is_refused_becomes_a_dead_letter(bootstrap):
     async def scenario():
         shop, out = await created(bootstrap, **{"max.message.bytes": "2000"})

@@ -12,7 +12,7 @@ from tautolog.worker.runners import Runners
 COUNT = 4
 
 
-def busy_seconds(jobs, monkeypatch):
+def busy_seconds(jobs, monkeypatch, processes=None):
     """The measured value after ten seconds with this number of jobs that do not end."""
 
     async def scenario():
@@ -21,10 +21,11 @@ def busy_seconds(jobs, monkeypatch):
         monkeypatch.setattr(loop, "time", lambda: begin + passed)
         allowed = asyncio.Event()
         allowed.set()
-        runners = Runners(COUNT, allowed)
+        subscription = types.SimpleNamespace(topic="orders", priority=0, processes=processes)
+        runners = Runners(COUNT, allowed, [subscription])
         async with asyncio.TaskGroup() as tasks:
             runners.start(tasks, lambda _: asyncio.Event().wait())
-            partition = types.SimpleNamespace(begin=int, end=int, revoked=False)
+            partition = types.SimpleNamespace(begin=int, end=int, revoked=False, subscription=subscription)
             for _ in range(jobs):
                 runners.put(types.SimpleNamespace(partition=partition))
             for _ in range(3):  # the tasks take the jobs
@@ -40,3 +41,8 @@ def busy_seconds(jobs, monkeypatch):
 @pytest.mark.parametrize(("jobs", "seconds"), [(0, 0), (1, 2.5), (4, 10), (100, 10)])
 def test_used_capacity_is_the_share_of_running_handlers(jobs, seconds, monkeypatch):
     assert busy_seconds(jobs, monkeypatch) == seconds
+
+
+@pytest.mark.parametrize(("jobs", "seconds"), [(0, 0), (1, 5), (100, 10)])
+def test_busy_processes_use_the_whole_capacity(jobs, seconds, monkeypatch):
+    assert busy_seconds(jobs, monkeypatch, processes=2) == seconds

@@ -13,7 +13,7 @@ from support.secured import Secured
 from support.workers import QUICK, running, until
 from tautolog.cli.main import tautolog
 from tautolog.client import configs as client_config
-from tautolog.worker import Reject, Worker, WorkerError
+from tautolog.worker import Reject, SendError, Worker, WorkerError
 from tautolog.worker import connection as worker_connection
 from tautolog.worker import running as worker_running
 from tautolog.worker.kafka import Admin
@@ -112,6 +112,31 @@ def test_permissions_of_the_guide_are_enough_and_each_missing_one_is_named(tmp_p
         with pytest.raises(WorkerError, match="permission denied for the group"):
             asyncio.run(work())
         assert (admin("consume invoices"), admin("consume orders.dead")) == ("good\n", "bad\n")
+
+
+@pytest.mark.nightly
+def test_send_names_a_missing_permission_and_a_wrong_password(tmp_path):
+    async def scenario():
+        async with Admin(root.bootstrap, root.kafka) as client:
+            await client.create_topic("invoices", 1)
+        await root.send("invoices", "allowed")
+        with pytest.raises(SendError, match=r"permission denied for the (topic invoices|cluster)"):
+            await worker_with(broker.client_config("SASL_SSL", user="billing", password="secret")).send(
+                "invoices", "denied"
+            )
+        stranger = worker_with(broker.client_config("SASL_SSL", password="a typo"))
+        stranger.kafka["request_timeout_ms"] = 2000
+        with pytest.raises(SendError, match="the user admin or its password"):
+            await stranger.send("invoices", "refused")
+
+    authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+    with Secured(tmp_path, {"authorizer.class.name": authorizer, "super.users": "User:admin"}) as broker:
+        root = worker_with(broker.client_config("SASL_SSL"))
+        config = broker.client_config("SASL_SSL")
+        options = ["--bootstrap", config.pop("bootstrap.servers")]
+        options += [text for pair in config.items() for text in ("-X", "=".join(pair))]
+        assert CliRunner().invoke(tautolog, ["user", "add", "billing", *options], input="secret\n").exit_code == 0
+        asyncio.run(scenario())
 
 
 @pytest.mark.nightly
