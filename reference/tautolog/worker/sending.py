@@ -53,7 +53,7 @@ def record_of(
     given = headers.items() if isinstance(headers, Mapping) else headers
     pairs = [(name, content.encode() if isinstance(content, str) else content) for name, content in given]
     if delay is not None:
-        seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+        seconds: object = delay.total_seconds() if isinstance(delay, timedelta) else delay
         if not isinstance(seconds, int | float) or not -math.inf < seconds < LONGEST_DELAY:
             raise ValueError(f"delay={delay!r}: give a number of seconds or a timedelta")
         due_ms = math.ceil(now + max(seconds, 0) * 1000)
@@ -124,7 +124,7 @@ class Sent(Coroutine[Any, Any, None]):
         """A step of the coroutine."""
         return self._steps.send(value)
 
-    def throw(self, *error: Any) -> Any:  # type: ignore[override]  # one signature for both forms
+    def throw(self, *error: Any) -> Any:
         """A step of the coroutine."""
         return self._steps.throw(*error)
 
