@@ -56,6 +56,10 @@ class RemoteDamage:
             case = self._cases[entry.range.key] = _Case(partition, segment, entry, why)
             self._runtime.after(AGAIN_MS[0], partial(self._read_again, case))
 
+    def is_confirmed(self, key: str) -> bool:
+        """Whether two reads have found this object missing or damaged."""
+        return key in self._cases and self._cases[key].confirmed
+
     def _intact(self, read: Range) -> None:
         case = self._cases.get(read.key)
         if case is not None and case.entry.range == read:

@@ -178,6 +178,10 @@ class RemoteReads:
         checked = partial(self.damage.checked, (partition.topic_id, partition.index), segment)
         return self._once(Entry(wanted, _snapshot, checked, wanted.length + _OVERHEAD), urgent=True)
 
+    def has_lost_index(self, partition: Partition, segment: RemoteSegment) -> bool:
+        """Whether the store works, but the index object of a segment is missing or damaged."""
+        return self.damage.is_confirmed(keys.index_key(self._folder(partition), segment))
+
     def _once(self, wanted: Entry[T], *, urgent: bool = False) -> T:
         entry = self.cache.get(wanted, urgent=urgent)
         self.cache.used(entry)

@@ -7,6 +7,9 @@ A leader does it after an unclean election, before it leads. Otherwise it would 
 lack the markers of transactions with remote records. They had ended before the upload, so no coordinator would send these markers
 again, and the last stable offset would stay for ever. The leader writes them itself, with the decisions that the index has.
 
+If the last index object is lost, a follower waits for the next segment. A leader goes on without it, because nobody could even delete the
+records of a partition without a leader. It may then accept a repeated batch, as after each unclean election.
+
 After a crash, the log is a part of the old one that ends before the remote end, or it is the new one with all its producers.
 """
 
@@ -65,7 +68,7 @@ class Restarts:
         if state.leader != partition.node_id or (partition.leads and state.leader_epoch <= partition.leader_epoch):
             return False
         partition.remote = state.remote
-        if partition not in self._writing and partition.continues_remote() and not _unended(partition):
+        if partition not in self._writing and partition.continues_remote() and not self._unended(partition):
             return False
         partition.close()
         self._leave(partition)
@@ -112,7 +115,9 @@ class Restarts:
     def _restarting(self, task: Task, partition: Partition) -> Work:
         log, offset, states = partition.log, partition.remote.end_offset, ProducerStates()
         before = log.version, log.end_offset
-        if partition.remote.segments:
+        if self._does_without_index(partition):
+            self._runtime.report("error", f"{log.folder} forgets its producers: the last remote index cannot be read")
+        elif partition.remote.segments:
             snapshot = partial(self._reads.producers, partition, partition.remote.segments[-1])
             yield from states.loading((yield from loading(task, snapshot)))
         if before != (log.version, log.end_offset) or partition.cutting:
@@ -135,12 +140,12 @@ class Restarts:
         self._runtime.report("info", text)
 
     def _ending_transactions(self, task: Task, partition: Partition) -> Work:
-        if not _unended(partition):
+        if not self._unended(partition):
             return
         log, segment = partition.log, partition.remote.segments[-1]
         index = yield from loading(task, partial(self._reads.index, partition, segment, urgent=True))
         aborted = {ended.producer_id for ended in index.aborted if ended.last_offset >= segment.end_offset}
-        for known in _unended(partition):
+        for known in self._unended(partition):
             state = self._state_of(partition)
             if state is None or state.leader != partition.node_id or partition.leads or partition.cutting:
                 return
@@ -159,8 +164,14 @@ class Restarts:
             partition.append_fetched(data, self._runtime.now)
             yield FILE
 
+    def _unended(self, partition: Partition) -> list[Producer]:
+        """The producers whose open transaction has remote records, if the index can say how it has ended."""
+        remote = partition.remote
+        if not remote.segments or self._does_without_index(partition):
+            return []
+        return partition.log.producers.open_below(remote.end_offset)
 
-def _unended(partition: Partition) -> list[Producer]:
-    """The producers whose open transaction has remote records."""
-    remote = partition.remote
-    return partition.log.producers.open_below(remote.end_offset) if remote.segments else []
+    def _does_without_index(self, partition: Partition) -> bool:
+        state, segments = self._state_of(partition), partition.remote.segments
+        elected = state is not None and state.leader == partition.node_id
+        return elected and bool(segments) and self._reads.has_lost_index(partition, segments[-1])

@@ -146,6 +146,19 @@ def test_unclean_leader_does_not_lead_without_the_store():
     leads_correctly(world, follower, kept[:-1])
 
 
+def test_unclean_leader_leads_although_the_last_index_is_lost():
+    world, leader, follower = new_world(UNCLEAN)
+    world.stop(follower)
+    remote_end = write_history(world)[-1]
+    del world.store.data[keys.index_key(world.folder, world.partition.remote.segments[-1])]
+    world.processes[leader].kill()
+    world.processes[follower].start()
+    world.run(15_000)
+    assert world.append([(None, b"x")]).base_offset == remote_end
+    assert any("forgets its producers" in line for line in world.reports)
+    assert world.delete_records(remote_end) == (0, remote_end)
+
+
 def test_leader_that_has_missed_the_epoch_of_another_one_continues_at_the_remote_end():
     """Its metadata jumps from its old epoch to its new one, as after a snapshot."""
     world, leader, follower = new_world(UNCLEAN)
@@ -201,6 +214,25 @@ def test_power_cut_during_a_restart_loses_no_producer(leads, delay_ms, seed):
         world.rejoins(leader)
         world.stop(follower)
     leads_correctly(world, leader, kept[:-1] if leads else kept)
+
+
+def test_kill_during_a_restart_brings_no_old_record_back():
+    """The old log has a segment that begins at the remote end."""
+    world, leader, follower = new_world(UNCLEAN)
+    diverge(world, leader, follower, 14)
+    remote_end = write_history(world)[-1]
+    world.processes[follower].kill()
+    process = world.processes[leader]
+
+    def log():
+        return getattr(process.broker.replicas.get(TOPIC, 0), "log", None)
+
+    process.start()
+    assert world.run(20_000, lambda: log() and log().start_offset == remote_end)
+    process.kill()
+    process.start()
+    assert world.run(20_000, log)
+    assert 9 not in log().producers.producers
 
 
 def test_local_damage_without_a_copy_is_left_to_the_store():
