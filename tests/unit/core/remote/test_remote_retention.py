@@ -6,9 +6,10 @@ from support.tiered_world import TOPIC, TieredWorld, value_of
 from tautolog.core.metadata.image import Partition
 from tautolog.core.remote import keys, removals
 from tautolog.core.remote.keys import UploadName
+from tautolog.core.remote.objects import decode_state
 from tautolog.core.remote.segments import EpochStart, RemoteLog, RemoteSegment
 from tautolog.core.remote.sweeps import is_garbage
-from tautolog.core.store_calls import Put
+from tautolog.core.store_calls import Delete, Put
 
 SWITCH_OFF = {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"}
 
@@ -49,6 +50,19 @@ def test_delete_records_needs_no_store_and_survives_the_leader(offset, left):
     world.run(9000)
     assert [(one.log_start_offset, one.log.start_offset) for one in world.replicas] == [(offset, offset)] * 2
     assert len(world.uploads()) == left
+
+
+def test_store_has_the_new_start_before_it_loses_segments():
+    world = filled()
+    world.store.fails = lambda _request: True
+    world.delete_records(7)
+    world.processes[1].kill()
+    data, starts = world.store.data, []
+    world.store.fails = lambda request: (
+        isinstance(request, Delete) and starts.append(decode_state(data[max(data)]).start_offset)
+    )
+    world.start().run(1000)
+    assert set(starts) == {7}
 
 
 def test_first_upload_does_not_bring_deleted_records_back():

@@ -11,7 +11,7 @@ from tautolog.core.log.producers import ProducerStates
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import StoreCall
 from tautolog.core.records.control import ControlType, EndMarker
-from tautolog.core.remote import keys, uploads
+from tautolog.core.remote import keys, tiering, uploads
 from tautolog.core.remote.objects import State, decode_published, decode_state
 from tautolog.core.steps import finish
 from tautolog.core.store_calls import Put
@@ -75,15 +75,15 @@ def test_new_leader_uploads_the_rest_of_its_own_segment():
 
 
 def in_transaction(world, producer_id):
-    broker = world.processes[1]
-    broker.step(lambda now: world.partition.append_internal([(None, value_of(0))], now, (producer_id, 0)))
+    leader = world.processes[world.leader(TOPIC, 0)]
+    leader.step(lambda now: world.partition.append_internal([(None, value_of(0))], now, (producer_id, 0)))
 
 
 def end(world, producer_id, kind):
     def write(now):
         world.partition.end_transaction(producer_id, 0, EndMarker(kind, 0), now, new_epoch=False, without=frozenset())
 
-    world.processes[1].step(write)
+    world.processes[world.leader(TOPIC, 0)].step(write)
 
 
 def test_upload_waits_for_the_end_of_a_transaction():
@@ -220,13 +220,23 @@ def test_full_disk_gives_up_only_its_copies():
 
 
 def test_deletion_does_not_read_the_segments_for_their_producers(monkeypatch):
-    world = TieredWorld().create_tiered()
+    world = TieredWorld(3).create_tiered({"local.retention.bytes": "1"})
     in_transaction(world, 7)
     end(world, 7, ControlType.COMMIT)
     monkeypatch.delattr("tautolog.core.log.log.replay_producers")
     world.write(9)
     world.uploaded(9)
-    assert world.partition.log.start_offset >= 9
+    assert world.run(2000, lambda: all(one.log.start_offset >= 9 for one in world.replicas))
+
+
+def test_follower_with_another_history_deletes_nothing():
+    world = TieredWorld(3).create_tiered({"local.retention.bytes": "-2"})
+    world.write(7)
+    world.uploaded(6)
+    follower = next(one for one in world.replicas if not one.leads)
+    assert tiering._deletable_below(follower) == 6
+    follower.log.epochs.assign(1, 5)
+    assert tiering._deletable_below(follower) == -1
 
 
 def test_refused_segment_is_reported_once_and_stays_on_the_disk(monkeypatch):
