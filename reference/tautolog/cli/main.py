@@ -33,6 +33,7 @@ COMMANDS = {
     "quota": ("quota", "Set, list and delete the quotas of users, client ids and addresses."),
     "tenant": ("tenant", "Add, list and delete tenants: users with their own prefix and quotas."),
     "work": ("work", "Run a worker: handlers in a consumer group."),
+    "route": ("route", "Copy records to other topics by the rules of a file, exactly once."),
     "dead-letters": ("dead_letters", "List, show and redrive messages that no handler could process."),
     "simulate": ("simulate", "Run the broker in a simulator that adds faults, and check the result."),
     "replay": ("replay", "Run a failure of the simulator again."),

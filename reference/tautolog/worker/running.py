@@ -163,25 +163,26 @@ async def open_worker_store(options: Options) -> Store:
 
 
 async def prepare_topics(options: Options) -> None:
-    """Check the topics, and create missing dead-letter topics. Each has as many partitions as the topic of its messages."""
-    letters = {one.dead_letter: one.topic for one in options.subscriptions.values()}
+    """Check the topics, and create missing ones for dead letters and routes. Each has as many partitions as the topic of its messages."""
+    written = {name: ("target", one.topic) for one in options.subscriptions.values() for name in one.targets}
+    written |= {one.dead_letter: ("dead-letter topic", one.topic) for one in options.subscriptions.values()}
     admin = kafka.Admin(options.bootstrap, options.kafka)  # it checks the settings for TLS and SASL
-    cluster = Cluster(options.bootstrap, settings.of(options, name_of()), [*options.subscriptions, *letters])
+    cluster = Cluster(options.bootstrap, settings.of(options, name_of()), [*{**options.subscriptions, **written}])
     with contextlib.closing(cluster):
         await cluster.refresh()
     topics.check(cluster, options.subscriptions)
     for name, code in cluster.errors.items():
         if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            raise UsageError(f"the dead-letter topic {name} cannot be used: {describe(topic_error(code, name))}")
+            raise UsageError(f"the {written[name][0]} {name} cannot be used: {describe(topic_error(code, name))}")
         if code != ErrorCode.INVALID_TOPIC_EXCEPTION:  # the attempt to create it gives the better text
             raise topic_error(code, name)
-    if missing := {name: topic for name, topic in letters.items() if name not in cluster.topics}:
+    if missing := {name: use for name, use in written.items() if name not in cluster.topics}:
         async with admin:
-            for name, topic in missing.items():
+            for name, (kind, topic) in missing.items():
                 partitions = len(cluster.topics[topic].leaders) if topic in cluster.topics else 1
-                await admin.provide("dead-letter topic", name, partitions)
+                await admin.provide(kind, name, partitions)
     for name in options.subscriptions:
-        if name in cluster.missing:
+        if name in cluster.missing and name not in written:
             log.warning("topic %s does not exist: the worker waits for it", name)
 
 

@@ -25,6 +25,7 @@ class Subscription:
 
     `is_async` is True if the handler is an async function. A plain function runs in a thread, so that it may block.
     `outer` and `inner` are the steps around each run, which `chain.py` adds. `local_types` is for `hints.py`.
+    `targets` are the topics of its routes, which the worker creates.
     """
 
     topic: str
@@ -40,6 +41,7 @@ class Subscription:
     local_types: Mapping[str, Any] = attrs.Factory(dict)
     delayed: bool = False
     expires_after: float | None = None
+    targets: tuple[str, ...] = ()
     outer: tuple[Step, ...] = ()
     inner: tuple[Step, ...] = ()
     is_async: bool = attrs.field(init=False)

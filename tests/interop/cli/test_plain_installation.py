@@ -58,6 +58,7 @@ QUICK = {
     "console --store sqlite:///a": "worker",
     "consume {name} --schema-registry http://{address}": "schemas",
     "work app:worker": "worker",
+    "route routes.toml": "worker",
     "demo": "worker",
     "prove": "prove",
     "experiment burst --tcp": "worker",
