@@ -19,13 +19,16 @@ from functools import partial
 from importlib.util import find_spec
 from typing import Any
 
+import attrs
 import uvloop
-from aiokafka import AIOKafkaConsumer
+from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
 from benchmarks.framework import CommandLine, Row, Table, positive, profile, scratch
 from support import postgresql_server
 from tautolog.local.served import Served
 from tautolog.worker import Worker
+from tautolog.worker.routes.copying import worker_for
+from tautolog.worker.routes.file import parse
 
 PARTITIONS, KEYS = 4, 1000
 Speed = tuple[float, float]
@@ -126,6 +129,42 @@ def inbox(server: postgresql_server.PostgresqlServer, kind: str) -> Callable[...
     return measure
 
 
+async def routed(bootstrap: str, topic: str, group: str, messages: int) -> Speed:
+    """`tautolog route` with ten rules, of which one copies each message."""
+    rules = [{"from": topic, "key_pattern": f"order.{number}.#", "to": "copies"} for number in range(9)]
+    routes = parse({"group": group, "route": [*rules, {"from": topic, "key_pattern": "*", "to": "copies"}]})
+    with tempfile.TemporaryDirectory() as folder:
+        worker = worker_for(routes, bootstrap=bootstrap, store=f"sqlite:///{folder}/worker.sqlite")
+        watch, copy = Watch(messages), worker.subscriptions[topic].handler
+
+        async def counted(message: Any) -> None:
+            await copy(message)
+            if watch.count(1):
+                worker.stop()
+
+        worker.subscriptions[topic] = attrs.evolve(worker.subscriptions[topic], handler=counted)
+        await worker.run(lambda _: None)
+        return watch.speed()
+
+
+async def bare_copies(bootstrap: str, topic: str, group: str, messages: int) -> Speed:
+    """The client library alone copies each message in transactions, without rules."""
+    settings = {"group_id": group, "auto_offset_reset": "earliest", "enable_auto_commit": False}
+    async with (
+        AIOKafkaConsumer(topic, bootstrap_servers=bootstrap, **settings) as consumer,
+        AIOKafkaProducer(bootstrap_servers=bootstrap, transactional_id=group) as producer,
+    ):
+        watch, done = Watch(messages), False
+        while not done:
+            for partition, records in (await consumer.getmany(timeout_ms=1000)).items():
+                done = watch.count(len(records))
+                async with producer.transaction():
+                    for record in records:
+                        await producer.send("copies", record.value, record.key)
+                    await producer.send_offsets_to_transaction({partition: records[-1].offset + 1}, group)
+        return watch.speed()
+
+
 def faststream(bootstrap: str, topic: str, group: str, messages: int) -> Coroutine[Any, Any, Speed]:
     """FastStream, which commits after each message."""
     from faststream import AckPolicy
@@ -159,6 +198,8 @@ def rows(redis: str | None, postgresql: postgresql_server.PostgresqlServer | Non
     kinds = {"single": "single handler", "plain": "single plain handler", "batches": "batches of 500"}
     for kind, title in kinds.items() if postgresql else ():
         found.append(Row({f"inbox-{kind}": f"{title}, PostgreSQL inbox"}, partial(run, inbox(postgresql, kind))))
+    found.append(Row({"copies-aiokafka": "copies in transactions, aiokafka alone"}, partial(run, bare_copies)))
+    found.append(Row({"routed": "tautolog route"}, partial(run, routed)))
     return found
 
 
@@ -191,7 +232,8 @@ def fill(bootstrap: str, messages: int) -> None:
     from confluent_kafka.admin import AdminClient, NewTopic
 
     admin = AdminClient({"bootstrap.servers": bootstrap})
-    admin.create_topics([NewTopic("bench", PARTITIONS)])["bench"].result()
+    for name in ("bench", "copies"):
+        admin.create_topics([NewTopic(name, PARTITIONS)])[name].result()
     producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 20, "queue.buffering.max.messages": messages})
     for number in range(messages):
         producer.produce("bench", b"x" * 100, b"%d" % (number % KEYS))
