@@ -300,7 +300,8 @@ class Log:
             before = self._written  # a power cut may restore it
             self._write_checkpoint(planned)
             self.unscanned -= scanned
-            self._snapshots.remove_old(self.end_offset, before.snapshot)
+            of_segments = {planned.snapshot, *self._bases} if self.config.remote_storage_enable else ()
+            self._snapshots.remove_old(self.end_offset, before.snapshot, of_segments)
         except StorageError as error:
             self._report("warning", f"{self.folder} has no new checkpoint: {error}")
 
@@ -401,6 +402,10 @@ class Log:
         self._segments.append(segment)
         self._bases.append(segment.base_offset)
         self._active = segment
+        if self.config.remote_storage_enable and self.producers.producers and segment.base_offset == self.end_offset:
+            # The earlier segments go soon. After an unclean election, a truncation must still find the producers of their records.
+            with suppress(StorageError):
+                self._snapshots.write(segment.base_offset, self.producers)
         self._watch.rolled(self.folder)
 
     # reading

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 from tautolog.core.log.producers import ProducerStates, without_aborted
 from tautolog.core.log.segment import SNAPSHOT, file_name
@@ -26,14 +26,15 @@ class Snapshots:
         if offset not in self.offsets:
             self.offsets.append(offset)
 
-    def remove_old(self, end_offset: int, needed: int) -> None:
-        """Keep the last two, and `needed`: the one of a checkpoint that a recovery may find.
+    def remove_old(self, end_offset: int, needed: int, others: Container[int] = ()) -> None:
+        """Keep the last two, `others`, and `needed`: the one of a checkpoint that a recovery may find.
 
         It can be older, because a snapshot stays when its checkpoint is given up for records that are not committed.
         """
         valid = sorted(offset for offset in self.offsets if offset <= end_offset)
-        kept = [offset for offset in valid if offset == needed or offset in valid[-2:]]
-        self.remove(offset for offset in self.offsets if offset not in kept)
+        kept = [offset for offset in valid if offset == needed or offset in others or offset in valid[-2:]]
+        staying = set(kept)
+        self.remove(offset for offset in self.offsets if offset not in staying)
         self.offsets = kept
 
     def remove_below(self, first_offset: int) -> None:

@@ -235,6 +235,16 @@ def test_kill_during_a_restart_brings_no_old_record_back():
     assert 9 not in log().producers.producers
 
 
+def test_snapshots_go_with_their_local_segments():
+    world = TieredClients().create_tiered()
+    for sequence in range(40):
+        world.send_as(IDEMPOTENT, sequence)
+        world.run(50)
+    world.only_remote(39).run(1000)
+    names = world.processes[1].disk.list(world.partition.log.folder)
+    assert 1 <= sum(name.endswith(".snapshot") for name in names) <= 4
+
+
 def test_local_damage_without_a_copy_is_left_to_the_store():
     world = TieredClients(log_scrub_bytes_per_second=0).create_tiered({"local.retention.bytes": "-2"})
     world.write(10)
