@@ -88,6 +88,13 @@ def test_missing_key_is_empty_but_a_missing_header_matches_nothing(load):
     assert targets(routes, b"k") is None
 
 
+def test_decision_is_remembered_only_for_the_same_values(load):
+    router = Router(load('from = "in"; key_pattern = "#.x"; headers = { a = "1" }; to = "t"').routes)
+    records = [(b"x", b"1"), (b"x", b"2"), (b"y", b"1"), (b"y." * 500 + b"x", b"1"), (b"x", b"1")]
+    found = [router.targets(Message("in", key=key, headers=(("a", value),))) for key, value in records]
+    assert found == [("t",), None, None, ("t",), ("t",)]
+
+
 def test_no_target_differs_from_no_route(load):
     routes = load('from = "in"; key = "noise"; to = []', 'from = "in"; otherwise = true; to = "rest"')
     assert targets(routes, b"noise") == []

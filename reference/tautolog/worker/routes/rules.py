@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import lru_cache
 from typing import TypeAlias
 
 import attrs
@@ -12,6 +13,7 @@ from tautolog.worker.message import Message
 Field: TypeAlias = str | None
 """The name of a header, or None for the key."""
 Values: TypeAlias = Mapping[Field, bytes | None]
+MOST_DECISIONS, MOST_REMEMBERED_BYTES = 10_000, 256
 
 
 def words(text: bytes) -> list[bytes]:
@@ -88,30 +90,24 @@ class Route:
 class Router:
     """The routes of one source topic.
 
-    A file may have a route for each of a thousand customers. So a route that needs an equal value is found by that value.
+    A file may have a thousand routes, but the values that they look at repeat. So the router remembers its decisions.
     """
 
     def __init__(self, routes: Iterable[Route]) -> None:
-        self._by_value: dict[Field, dict[bytes | None, list[Route]]] = {}
-        self._others: list[Route] = []
-        self._otherwise: list[Route] = []
-        for route in routes:
-            needed = [one for one in route.conditions if isinstance(one, Equal) and not route.any_condition]
-            if route.otherwise:
-                self._otherwise.append(route)
-            elif needed:
-                self._by_value.setdefault(needed[0].field, {}).setdefault(needed[0].value, []).append(route)
-            else:
-                self._others.append(route)
+        self._routes = list(routes)
+        self._fields = list(dict.fromkeys(one.field for route in self._routes for one in route.conditions))
+        self._remembered = lru_cache(MOST_DECISIONS)(self._decide)
 
-    def targets(self, message: Message) -> Iterable[str] | None:
+    def targets(self, message: Message) -> tuple[str, ...] | None:
         """Return each target once, even if several routes name it. Return None if no route takes the message."""
         values: dict[Field, bytes | None] = {None: message.key or b""}
         values.update(message.headers)  # the last of two headers with one name counts, as in Kafka's `lastHeader`
-        candidates = self._others.copy()
-        for field, routes in self._by_value.items():
-            candidates += routes.get(values.get(field), ())
-        taking = [route for route in candidates if route.matches(values)] or self._otherwise
-        if len(taking) == 1:
-            return taking[0].targets
-        return dict.fromkeys(target for route in taking for target in route.targets) if taking else None
+        relevant = tuple(map(values.get, self._fields))
+        small = sum(map(len, filter(None, relevant))) <= MOST_REMEMBERED_BYTES
+        return self._remembered(relevant) if small else self._decide(relevant)
+
+    def _decide(self, relevant: tuple[bytes | None, ...]) -> tuple[str, ...] | None:
+        values = dict(zip(self._fields, relevant, strict=True))
+        taking = [route for route in self._routes if not route.otherwise and route.matches(values)]
+        taking = taking or [route for route in self._routes if route.otherwise]
+        return tuple(dict.fromkeys(target for route in taking for target in route.targets)) if taking else None
