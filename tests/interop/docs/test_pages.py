@@ -29,15 +29,16 @@ def has_namespaces():
     )
 
 
-def follow(page, folder, *, other_ports=False):
+def follow(page, folder, *, other_ports=False, variables=()):
     """Let the reader follow the page in an empty folder. Return what went wrong."""
     tools = [Path(sys.executable).parent, Path(redis_server.find() or sys.executable).parent]
     path = os.pathsep.join([*map(str, tools), os.environ["PATH"]])
-    for tool in re.findall(r"^(curl|openssl|redis-server) ", page.read_text(encoding="utf-8"), re.MULTILINE):
+    for tool in re.findall(r"^(curl|openssl|psql|redis-server) ", page.read_text(encoding="utf-8"), re.MULTILINE):
         if not shutil.which(tool, path=path):
             pytest.skip(f"{tool} is not installed")
     ours = ("PYTEST_", "PYTHONUNBUFFERED", "TAUTOLOG_BOOTSTRAP", "TAUTOLOG_COMMAND_CONFIG")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(ours)} | {"PATH": path}
+    environment.update(variables)
     command = [sys.executable, "-P", reader.__file__, str(page)]
     command = [*command, "--other-ports"] if other_ports or not has_namespaces() else [*ALONE, *command]
     result = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
@@ -46,12 +47,15 @@ def follow(page, folder, *, other_ports=False):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
-def test_page_works_from_top_to_bottom(page, tmp_path):
+def test_page_works_from_top_to_bottom(page, tmp_path, request):
     steps = reader.steps(page.read_text(encoding="utf-8"))
     assert any(step.language == "sh" and "not run" not in step.marks for step in steps), "the page runs nothing"
     if any(map(reader.hosts_of, steps)) and (why := hosts.missing()):
         pytest.skip(why)
-    if problem := follow(page, tmp_path):
+    variables = {}
+    if any("export DATABASE_URL=" in step.text for step in steps):  # the server is outside of the namespaces
+        variables["DATABASE_URL"] = request.getfixturevalue("postgresql").schema().url
+    if problem := follow(page, tmp_path, other_ports=bool(variables), variables=variables):
         pytest.fail(problem, pytrace=False)
 
 

@@ -312,7 +312,7 @@ def test_runs_share_the_connections_that_the_server_allows(shop, run, caplog, mo
     async def one(offset):
         async with shop.work(offset, awaited=True) as connection:
             await connection.execute(INSERT, [offset])
-            await until(lambda: "gives no further connection" in caplog.text)
+            await until(lambda: shop.store._handlers._refusal[1])
 
     async def scenario():
         await asyncio.gather(*map(one, range(10)))
@@ -324,7 +324,7 @@ def test_runs_share_the_connections_that_the_server_allows(shop, run, caplog, mo
 
     run(scenario())
     assert shop.state() == (list(range(10)), list(range(10)))
-    assert "too many connections" in caplog.text
+    assert caplog.text.count("gives no further connection") == caplog.text.count("too many connections") == 1
 
 
 def test_deadlock_and_broken_connection_are_no_failures_of_a_message(shop, broker):

@@ -17,7 +17,7 @@ import math
 import re
 import secrets
 import time
-from collections.abc import AsyncIterator, Collection, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
 from functools import lru_cache, partial
 from hashlib import blake2b
 from pathlib import Path
@@ -203,11 +203,22 @@ class PostgresqlStore(Store):
         else:
             first = self._call("begin", self._group, leases, _numbers(locks))
         begin = [first, f"DECLARE tautolog CURSOR WITH HOLD FOR SELECT {self._schema}.tautolog_refuse_commit()"]
-        link, _ = await self._ask(self._handlers, ";".join(["BEGIN", *begin]))
+        opened = 0
+
+        def beginning() -> str:
+            """A new connection may lead to another primary, which must have the earlier effects of a key before the next one."""
+            nonlocal opened
+            opened, statements = self._handlers.opened, ";".join(["BEGIN", *begin])
+            if not committed or not committed.finished or committed.opened == opened:
+                return statements
+            comparing = self._saving(Progress({partition: [] for partition in progress.finished}), held)
+            return f"BEGIN ISOLATION LEVEL READ COMMITTED;{comparing};COMMIT;{statements}"
+
+        link, _ = await self._ask(self._handlers, beginning)
+        if committed:
+            committed.opened = opened
         run = Run(link, begin, partial(self._abandon, ticket))
         try:
-            if committed and committed.opened != self._handlers.opened:
-                await self._compare(committed, progress, held)
             try:
                 yield run
             except Exception as error:
@@ -315,14 +326,16 @@ class PostgresqlStore(Store):
 
     async def _rows(self, statements: str) -> list[list[str]]:
         """Run statements in one transaction, and return the rows of the last one. NULL is the empty text."""
-        link, result = await self._ask(self._own, f"SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {statements}")
+        link, result = await self._ask(
+            self._own, lambda: f"SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {statements}"
+        )
         self._own.give_back(link)
         columns = range(result.nfields)
         return [
             [(result.get_value(row, column) or b"").decode() for column in columns] for row in range(result.ntuples)
         ]
 
-    async def _ask(self, pool: Pool, statements: str) -> tuple[Link, PGresult]:
+    async def _ask(self, pool: Pool, statements: Callable[[], str]) -> tuple[Link, PGresult]:
         """Take a connection, and send statements that may be repeated. The caller gives the connection back."""
         while True:
             try:
@@ -330,7 +343,7 @@ class PostgresqlStore(Store):
             except psycopg.Error as error:
                 raise self._unavailable(error) from error
             try:
-                return link, await link.ask(statements, ANSWER_SECONDS)
+                return link, await link.ask(statements(), ANSWER_SECONDS)
             except psycopg.Error as error:
                 broken = link.broken
                 if error.sqlstate == READ_ONLY:  # a new connection may reach the new primary
@@ -357,13 +370,6 @@ class PostgresqlStore(Store):
         if _is_passing(error) or error.sqlstate in TIMED_OUT:
             return RolledBack(error)
         return self._lost(error) or (StoreError(ENDED) if error.sqlstate == NO_CURSOR else error)
-
-    async def _compare(self, committed: Committed, progress: Progress, held: Mapping[str, int]) -> None:
-        """A new connection may lead to another primary. It must have the earlier effects of a key before the next one is written."""
-        opened = self._handlers.opened
-        if committed.finished:
-            await self._rows(self._saving(Progress({partition: [] for partition in progress.finished}), held))
-        committed.opened = opened
 
     async def _was_committed(self, ticket: int, progress: Progress) -> bool:
         """Find out the result of a commit that got no answer. The server may still receive it, so its session is ended first."""

@@ -181,6 +181,12 @@ class Pool:
         while self._waiting:
             if not (waiting := self._waiting.popleft()).done():
                 waiting.set_result(link)
+                until, reason = self._refusal
+                if link.last_used < until and not self._warned:  # the server works, so it has no room
+                    self._warned = True
+                    log.warning(
+                        "%s gives no further connection, so calls wait for the open ones: %s", self._name, reason
+                    )
                 return
         self._lent -= 1
         self._idle.append(link)
@@ -206,11 +212,6 @@ class Pool:
             self._refusal = asyncio.get_running_loop().time() + REFUSED_SECONDS, described(error)
             if not self._lent and not self._idle:
                 raise
-            if not self._warned:
-                self._warned = True
-                log.warning(
-                    "%s gives no further connection, so calls wait for the open ones: %s", self._name, self._refusal[1]
-                )
             return None
         finally:
             self._connecting = False
