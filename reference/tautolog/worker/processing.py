@@ -256,7 +256,20 @@ class Processor:
             message.attempt = attempt
             message.token = partition.token
         self._times.check(partition.subscription, messages)
-        await through(partition.subscription.outer, messages, partial(self._call_unfinished, job, messages))
+        repeats = 0
+        while True:  # a repeat includes the outer steps, because the handler may have changed the decoded value
+            try:
+                return await through(
+                    partition.subscription.outer, messages, partial(self._call_unfinished, job, messages)
+                )
+            except _NotCommitted:
+                _restored(messages)
+            except RolledBack as rolled_back:
+                if (repeats := repeats + 1) > REPEATS:
+                    raise Failed(rolled_back.error) from None
+                _restored(messages)
+                log.info("%s runs again: %s", names(messages), reason(rolled_back.error))
+                await asyncio.sleep(random.random() * REPEAT_SECONDS * 2**repeats)  # noqa: S311  # jitter
 
     async def _call_unfinished(self, job: Job, messages: list[Message]) -> None:
         """Call the handler for the messages that are not finished."""
@@ -292,38 +305,28 @@ class Processor:
         self._counters.skipped += skipped
 
     async def _call_in_transaction(self, job: Job, claim: Claim) -> None:
-        """Call the handler in a transaction. Repeat this until the transaction is committed."""
+        """Call the handler in a transaction. Raises `RolledBack` or `_NotCommitted` if the run must be repeated."""
         partition = job.partition
         finished = to_ranges(message.offset for message in claim.messages)
         progress = Progress(finished={partition.log: finished}, ids=list(claim.keys))
-        repeats = 0
-        while True:
-            called = False
-            try:
-                async with self._store.transaction(progress, {**partition.held, **claim.held}) as transaction:
-                    _raise_if_revoked(partition)  # SQLite lets one transaction wait for the other
-                    # The records come first, because a crash after the commit would lose them.
-                    await self._deliver(await self._call_with(job, claim.messages, transaction), claim.messages)
-                    called = True
-            except StoreUnavailable as error:  # the transaction may have been committed: check that
-                await self._store.wait(error)
-                known = await self._store.load([partition.log])
-                if not known[partition.log].is_finished(finished[0].start):
-                    _restored(claim.messages)
-                    continue
-            except RolledBack as rolled_back:
-                if (repeats := repeats + 1) > REPEATS:
-                    raise Failed(rolled_back.error) from None
-                log.info("%s runs again: %s", names(_restored(claim.messages)), reason(rolled_back.error))
-                await asyncio.sleep(random.random() * REPEAT_SECONDS * 2**repeats)  # noqa: S311  # jitter
-                continue
-            except PartlyRefused as refusal:
-                raise _Committed(claim, progress, refusal) from None
-            except Exception as error:
-                if called and not isinstance(error, LeaseLost):  # the store refuses what the handler has written
-                    raise Failed(error) from None
-                raise
-            return
+        called = False
+        try:
+            async with self._store.transaction(progress, {**partition.held, **claim.held}) as transaction:
+                _raise_if_revoked(partition)  # SQLite lets one transaction wait for the other
+                # The records come first, because a crash after the commit would lose them.
+                await self._deliver(await self._call_with(job, claim.messages, transaction), claim.messages)
+                called = True
+        except StoreUnavailable as error:  # the transaction may have been committed: check that
+            await self._store.wait(error)
+            known = await self._store.load([partition.log])
+            if not known[partition.log].is_finished(finished[0].start):
+                raise _NotCommitted from None
+        except PartlyRefused as refusal:
+            raise _Committed(claim, progress, refusal) from None
+        except Exception as error:
+            if called and not isinstance(error, LeaseLost | RolledBack):
+                raise Failed(error) from None  # the store refuses what the handler has written
+            raise
 
     async def _call_with(
         self, job: Job, messages: list[Message], transaction: object, outbox: Outbox | None = None
@@ -416,6 +419,10 @@ class Processor:
             self._history.note("dead-letter", [str(partition), message.offset])
         partition.finish_messages([message.offset])
         return []
+
+
+class _NotCommitted(Exception):  # noqa: N818  # the result of a run
+    """The store did not answer during a run. It answers again, and has not committed the run."""
 
 
 class _Committed(Exception):  # noqa: N818  # the result of a run

@@ -12,6 +12,7 @@ from psycopg.rows import dict_row
 
 from support.postgresql_shop import INSERT, ORDERS, Shop
 from support.workers import Environment, running, until
+from tautolog.worker import Message
 from tautolog.worker.store import (
     DeadLetter,
     Known,
@@ -333,8 +334,9 @@ def test_deadlock_and_broken_connection_are_no_failures_of_a_message(shop, broke
     worker = env.worker(guarantee="inbox", store=shop.schema.url + "%20-cdeadlock_timeout%3D20")
 
     @worker.on(env.topic, retries=0)
-    async def process(message):
-        name, connection = message.key.decode(), message.transaction
+    async def process(message: Message[set[str]]):
+        name, connection = message.data.pop(), message.transaction
+        assert message.data == set(), "each repeat gets a new value of the right type"
         runs.append(name)
         if name == "always" or (name == "once" and runs.count(name) == 1):
             await connection.execute("SELECT pg_terminate_backend(pg_backend_pid())")
@@ -349,7 +351,7 @@ def test_deadlock_and_broken_connection_are_no_failures_of_a_message(shop, broke
 
     async def scenario():
         await env.create()
-        await env.send(*((name, b"") for name in (b"0", b"1", b"once", b"always")))
+        await env.send(*((name, b'["%s"]' % name) for name in (b"0", b"1", b"once", b"always")))
         async with running(worker):
             await until(lambda: _has_committed(env, 4))
             return await env.read(f"{env.topic}.dead", 1)

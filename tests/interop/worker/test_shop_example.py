@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import signal
 import sys
 from contextlib import ExitStack, suppress
@@ -95,6 +96,7 @@ def test_each_order_is_booked_and_reminded_once(serve, tmp_path):
         reminders = dict(database.ask("SELECT id::integer, reminders FROM orders"))
         assert reminders == dict.fromkeys(range(ORDERS), 1) | {0: paid["reminders"]}
         assert database.ask("SELECT stock FROM products") == [(STOCK - 2 * ORDERS,)]
+    assert set(re.findall(r"failed, run .*? s: (\w+)", (tmp_path / "worker.log").read_text())) <= {"LookupError"}
     reasons = b" ".join(value for letter in letters for _, value in letter.headers)
     assert b"there is not enough coffee" in reasons
     assert b"customer" in reasons
