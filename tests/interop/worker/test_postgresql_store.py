@@ -12,7 +12,8 @@ from psycopg.rows import dict_row
 
 from support.postgresql_shop import INSERT, ORDERS, Shop
 from support.workers import Environment, running, until
-from tautolog.worker import Message
+from tautolog.worker import Message, membership
+from tautolog.worker import running as runs_of_workers
 from tautolog.worker.store import (
     DeadLetter,
     Known,
@@ -98,7 +99,8 @@ def test_new_owner_waits_for_a_commit_that_has_passed_its_check(shop, run):
     assert run(scenario())[ORDERS].finished == [range(1)]
 
 
-def test_new_owner_does_not_wait_for_the_rows_that_a_paused_worker_has_locked(shop, run):
+@pytest.mark.parametrize("owner", ["b", "a"], ids=["by another worker", "by the same worker again"])
+def test_opening_a_partition_ends_its_old_transactions_and_their_locks(shop, run, owner):
     shop.schema.ask(INSERT, 0)
     other, another_group = shop.open(), shop.open(group="billing")
 
@@ -106,7 +108,7 @@ def test_new_owner_does_not_wait_for_the_rows_that_a_paused_worker_has_locked(sh
         async with shop.work(0) as connection:
             await another_group.lease([str(ORDERS)], "b", 100, force=True)
             connection.execute("UPDATE effects SET number = 1")
-            await other.lease([str(ORDERS)], "b", 100, force=True)
+            await other.lease([str(ORDERS)], owner, 100, force=True)
             shop.schema.ask("SET lock_timeout = 20000; UPDATE effects SET number = number + 10")
 
     with pytest.raises(RolledBack):
@@ -342,10 +344,8 @@ def test_deadlock_and_broken_connection_are_no_failures_of_a_message(shop, broke
             await connection.execute("SELECT pg_terminate_backend(pg_backend_pid())")
         if name in "01":
             await connection.execute("SELECT FROM effects WHERE number = %s FOR UPDATE", [int(name)])
-            await until(
-                lambda: runs.count("0") and runs.count("1") and (len(locked.union(name)) == 2 or locked.add(name))
-            )
             locked.add(name)
+            await until(lambda: len(locked) == 2)
             await connection.execute("SELECT FROM effects FOR UPDATE")
         await connection.execute("INSERT INTO done VALUES (%s, %s)", [name, message.attempt])
 
@@ -361,6 +361,59 @@ def test_deadlock_and_broken_connection_are_no_failures_of_a_message(shop, broke
     assert (letter.key, runs.count("always"), runs.count("once")) == (b"always", 9, 2)
     assert runs.count("0") + runs.count("1") > 2
     assert sorted(shop.schema.ask("SELECT * FROM done")) == [("0", 1), ("1", 1), ("once", 1)]
+
+
+def test_messages_whose_transactions_the_database_has_lost_are_processed_again_in_order(shop, broker, monkeypatch):
+    monkeypatch.setattr(membership, "LOST_SECONDS", 0.01)
+    monkeypatch.setattr(runs_of_workers, "REJOIN_SECONDS", 0.01)
+    env, runs = Environment(broker.bootstrap), []
+    worker = env.worker(guarantee="inbox", store=shop.schema.url + "&application_name=lost")
+
+    @worker.on(env.topic)
+    def process(message):
+        runs.append(message.offset)
+        message.transaction.execute(INSERT, [message.offset])
+
+    async def scenario():
+        await env.create()
+        await env.send((b"key", b""), (b"key", b""))
+        async with running(worker):
+            await until(lambda: _has_committed(env, 2))
+            shop.schema.ask("""
+                DELETE FROM effects WHERE number = 1;
+                UPDATE tautolog_partitions SET finished = finished - '{[1,2)}';
+                SELECT pg_terminate_backend(pid, 20000) FROM pg_stat_activity WHERE application_name = 'lost'
+            """)
+            await env.send((b"key", b""))
+            await until(lambda: _has_committed(env, 3))
+
+    asyncio.run(scenario())
+    assert (runs, shop.state()[0]) == ([0, 1, 1, 2], [0, 1, 2])
+
+
+@pytest.mark.parametrize("awaited", [False, True])
+def test_timeout_ends_the_statement_of_a_handler_and_the_retry_gets_its_rows(shop, broker, awaited):
+    shop.schema.ask(INSERT, 0)
+    env = Environment(broker.bootstrap)
+    worker = env.worker(guarantee="inbox", store=shop.schema.url)
+
+    def plain(message):
+        sleep = 200 if message.attempt == 1 else 0
+        return message.transaction.execute(f"UPDATE effects SET number = number + 1; SELECT pg_sleep({sleep})")
+
+    async def asynchronous(message):
+        await plain(message)
+
+    worker.on(env.topic, timeout=0.3, first_delay=0.01, retries=100)(asynchronous if awaited else plain)
+
+    async def scenario():
+        await env.create()
+        await env.send((b"key", b""))
+        async with running(worker):
+            await until(lambda: _has_committed(env, 1))
+
+    asyncio.run(scenario())
+    assert shop.state()[0] == [1]
 
 
 async def _has_committed(env, offset):

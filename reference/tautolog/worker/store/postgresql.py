@@ -84,12 +84,13 @@ class Committed:
 
     Attributes:
         opened: The number of opened connections when `finished` was last compared with the database.
-        finished: The offsets that the database must have.
+        partition, finished: The offsets that the database must have. Each save under this lease checks them.
         held, time: The leases of the last commit, and when it was sent.
 
     """
 
     opened: int
+    partition: Partition | None = None
     finished: list[range] = Factory(list)
     held: Mapping[str, int] | None = None
     time: float = 0.0
@@ -211,7 +212,7 @@ class PostgresqlStore(Store):
             opened, statements = self._handlers.opened, ";".join(["BEGIN", *begin])
             if not committed or not committed.finished or committed.opened == opened:
                 return statements
-            comparing = self._saving(Progress({partition: [] for partition in progress.finished}), held)
+            comparing = self._saving(Progress(), held)
             return f"BEGIN ISOLATION LEVEL READ COMMITTED;{comparing};COMMIT;{statements}"
 
         link, _ = await self._ask(self._handlers, beginning)
@@ -237,7 +238,8 @@ class PostgresqlStore(Store):
                 if not await self._was_committed(ticket, progress):
                     raise RolledBack(error) from None
             if committed:
-                committed.finished = union(committed.finished, *progress.finished.values())
+                ((committed.partition, finished),) = progress.finished.items()
+                committed.finished = union(committed.finished, finished)
                 committed.held, committed.time = held, sent
         except Exception:
             run.seal()
@@ -411,10 +413,8 @@ class PostgresqlStore(Store):
         return self._call("add_ids", self._group, _numbers(map(_hash, ids)), str(KEEP_IDS_SECONDS)) if ids else ""
 
     def _saving(self, progress: Progress, held: Mapping[str, int]) -> str:
-        changes = []
-        for partition in progress.partitions():
-            committed = self._committed.get(str(partition)) if str(partition) in held else None
-            changes.append(_change(progress, partition, committed.finished if committed else []))
+        expected = {one.partition: one.finished for one in map(self._committed.get, held) if one and one.partition}
+        changes = [_change(progress, one, expected.get(one, [])) for one in progress.partitions().union(expected)]
         saving = self._call("save", self._fenced, _texts(held), _numbers(held.values()), _literal(json.dumps(changes)))
         return f"{saving};{self._adding_ids(progress.ids)}"
 

@@ -213,8 +213,10 @@ BEGIN
         END IF;
         RETURN NEXT granted;
     END LOOP;
-    IF taking THEN -- the transactions of the last owner cannot commit any more, but they may lock rows that the new one needs
-        PERFORM tautolog_terminate(taken);
+    -- The transactions of the last owner may lock rows that the new one needs. And a worker that opens a partition again keeps its
+    -- token, so a commit that it has given up must not arrive later.
+    IF taking THEN
+        PERFORM tautolog_terminate(CASE WHEN _force THEN _locks ELSE taken END);
     END IF;
 END $$;
 
