@@ -137,9 +137,9 @@ async def routed(bootstrap: str, topic: str, group: str, messages: int) -> Speed
         worker = worker_for(routes, bootstrap=bootstrap, store=f"sqlite:///{folder}/worker.sqlite")
         watch, copy = Watch(messages), worker.subscriptions[topic].handler
 
-        async def counted(message: Any) -> None:
-            await copy(message)
-            if watch.count(1):
+        async def counted(batch: Any) -> None:
+            await copy(batch)
+            if watch.count(len(batch)):
                 worker.stop()
 
         worker.subscriptions[topic] = attrs.evolve(worker.subscriptions[topic], handler=counted)

@@ -42,6 +42,7 @@ async def _compose(
     state: Step | None,
 ) -> Subscription:
     outer: list[Step | None] = [span_step(subscription, options.group), state, decoding(subscription)]
+    outer += subscription.outer  # that of a route
     if subscription.processes:
         pool = Pool(subscription, options.group)
         await resources.enter_async_context(pool.running())

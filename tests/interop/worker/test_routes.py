@@ -60,7 +60,7 @@ def test_copy_is_equal_and_a_record_without_a_route_is_a_dead_letter(bootstrap, 
         (key, value, headers, then) for key, value in contents
     ]
     assert letter.value == b"stray"
-    assert dict(letter.headers)["__dlq.errors.message"] == b"Reject: no route takes this record"
+    assert dict(letter.headers)["__dlq.errors.message"] == b"no route takes this record"
 
 
 def test_delayed_record_is_copied_at_its_time_also_through_a_second_route(bootstrap, run):

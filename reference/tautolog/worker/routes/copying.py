@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
 import attrs
 
-from tautolog.worker.errors import Reject
 from tautolog.worker.message import NULL, Message, Record, writable
 from tautolog.worker.routes.file import Routes
 from tautolog.worker.routes.rules import Router
+from tautolog.worker.steps import Proceed, Unfit
 from tautolog.worker.worker import Worker
+
+BATCH = 200
 
 
 def worker_for(routes: Routes, **settings: Any) -> Worker:
@@ -19,20 +21,26 @@ def worker_for(routes: Routes, **settings: Any) -> Worker:
     worker = Worker(routes.group, guarantee="transactional", **settings)
     for source, targets in routes.targets.items():
         router = Router(route for route in routes.routes if route.source == source)
-        worker.on(source, delayed=True)(_handler(router))
-        worker.subscriptions[source] = attrs.evolve(worker.subscriptions[source], targets=tuple(targets))
+        worker.on(source, delayed=True, batch=BATCH)(_copy)
+        worker.subscriptions[source] = attrs.evolve(
+            worker.subscriptions[source], targets=tuple(targets), outer=(partial(_find_targets, router),)
+        )
     return worker
 
 
-def _handler(router: Router) -> Callable[[Message], Awaitable[None]]:
-    async def copy(message: Message) -> None:
-        targets = router.targets(message)
-        if targets is None:
-            raise Reject("no route takes this record")
-        for target in targets:
-            message.transaction.add(Record(target, _fields(message)))
+async def _find_targets(router: Router, messages: list[Message], proceed: Proceed) -> None:
+    """This is a step before the handler, because a step can refuse single messages of a batch."""
+    for message in messages:
+        message.data = router.targets(message)
+    if reasons := {message: "no route takes this record" for message in messages if message.data is None}:
+        raise Unfit(reasons)
+    await proceed()
 
-    return copy
+
+async def _copy(messages: list[Message]) -> None:
+    for message in messages:
+        for target in message.data:
+            message.transaction.add(Record(target, _fields(message)))
 
 
 def _fields(message: Message) -> dict[str, Any]:
