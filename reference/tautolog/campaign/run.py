@@ -22,6 +22,7 @@ from tautolog.campaign.applications import SharedState
 from tautolog.campaign.checks import Check, Running, loading, steps
 from tautolog.campaign.checks.basic import BasicChecks
 from tautolog.campaign.checks.connections import Connections
+from tautolog.campaign.checks.tiering import RemoteObjects
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.faults import Nemesis
 from tautolog.campaign.old_names import OldResult
@@ -42,6 +43,7 @@ from tautolog.core.situations import Situation
 from tautolog.history.recorder import Recorder
 from tautolog.net.node import Fsync
 from tautolog.refinement.lines import why_shortened
+from tautolog.refinement.remote_storage import RemoteStorageTrace
 from tautolog.refinement.share import ShareTrace
 from tautolog.refinement.traces import Traces
 from tautolog.sim.choices import Choices, Seeded
@@ -162,7 +164,8 @@ class Run:
         self.recorder = Recorder(lambda: self.world.now_ns)
         self.shared = SharedState(self.recorder, dict(sharing.TOPICS if profile.group_protocol == "share" else TOPICS))
         self._share = ShareTrace(lambda: self.world.now_ns, make_broker, sharing.GROUP)
-        make_broker = self._share.make_broker
+        self._remote = RemoteStorageTrace(self._share.make_broker, self.world.store)
+        make_broker = self._remote.make_broker
         self._traces = Traces(lambda: self.world.now_ns, make_broker, next(iter(TOPICS))) if traced or models else None
         if self._traces is not None:
             make_broker = self._traces.make_broker
@@ -173,7 +176,7 @@ class Run:
         if mix is None:
             self.participants = Workload(self.world, self.shared, profile, self.fsync, make_broker, configs, members)
         else:
-            self._checks = [*steps.checks(mix), *loading.checks()]
+            self._checks = [*steps.checks(mix), *loading.checks(), RemoteObjects(self.world.store)]
             self._limits = settings.limits(choices, mix)
             self.participants = Swarm(self.world, self.shared, mix, make_broker)
             self._checks.append(Connections(self.participants.brokers))
@@ -230,7 +233,7 @@ class Run:
                     self._check_invariants()
                 self._safety_phase()
                 self._quiet_phase()
-            self._check_shared_records()
+            self._check_records()
             for model in self._models:
                 self._conform(model)
             if self.mix is not None:
@@ -306,10 +309,12 @@ class Run:
         except BrokenInvariant as error:
             raise NodeFailed(self.brokers[error.node_id - 1], error) from error
 
-    def _check_shared_records(self) -> None:
+    def _check_records(self) -> None:
+        """Each run checks single records with the models `share` and `remote-storage`."""
         try:
             read = {index: offsets for (topic, index), offsets in self.shared.read.items() if topic == sharing.TOPIC}
             self._share.check(read if self.mix is not None and self.mix.transactions else None)
+            self._remote.check()
         except BrokenInvariant as error:
             raise NodeFailed(self.brokers[error.node_id - 1], error) from error
 
@@ -381,8 +386,13 @@ class Run:
                 },
                 digest=digest,
             ).with_checksums(),
-            traces={} if self._traces is None else self._traces.files(share=self._share.document()),
+            traces=self._trace_files(),
         )
+
+    def _trace_files(self) -> dict[str, bytes]:
+        if self._traces is None:
+            return {}
+        return self._traces.files(**{"share": self._share.document(), "remote-storage": self._remote.document()})
 
 
 class RunFailed(Exception):  # noqa: N818  # it is a bug, not an error of the caller

@@ -22,6 +22,7 @@ class Guarantee(StrEnum):
     READS = "a consumer gets exactly the committed records of the log"
     COMPACTION = "compaction keeps the newest committed value of each key"
     RETENTION = "records are deleted only when the configs or a request allow it"
+    REMOTE_RECORDS = "the object store has exactly the committed records that have left the disks"
     # metadata
     METADATA_SURVIVES = "committed metadata must survive, and is the same on all controllers"
     ONE_CONTROLLER = "the cluster has one active controller in each epoch"

@@ -10,6 +10,7 @@ from tautolog.campaign.faults import Nemesis
 from tautolog.campaign.swarm.faults import draw_faults
 from tautolog.campaign.swarm.features import draw_mix
 from tautolog.campaign.swarm.repairs import draw_damage
+from tautolog.campaign.swarm.tiering import draw_store_faults
 from tautolog.campaign.swarm.tolerance import Tolerance
 from tautolog.history.recorder import Recorder
 from tautolog.net.node import Fsync
@@ -54,6 +55,7 @@ def test_seeds_draw_valid_plans_with_every_kind_of_fault():
         brokers = [f"broker-{number + 1}" for number in range(mix.brokers)]
         faults = tuple(draw_faults(Seeded(seed).stream("faults"), mix, brokers, ["producer-1"], after_ms=100))
         faults += tuple(draw_damage(Seeded(seed).stream("damage"), mix, brokers, after_ms=100))
+        faults += tuple(draw_store_faults(Seeded(seed).stream("store"), mix, brokers, after_ms=100))
         assert from_json(Plan(seed, faults).as_json()).faults == faults
         kinds |= {fault.kind for fault in faults}
     assert kinds == set(FAULTS)

@@ -1,6 +1,7 @@
 """A log loses only the records that its configs or a request allow it to lose.
 
 * Retention removes only committed records that are too old or beyond the size limit. DeleteRecords removes only what it names.
+* A tiered log deletes only records that are published or below the start offset in the metadata.
 * The cleaner removes a record only if it was aborted, or if a later committed record has its key. It changes none.
 * A tombstone and a marker stay for `delete.retention.ms`, and as long as the records that they cancel.
 * A recovery point is durable, and a recovery finds all records that were confirmed as durable.
@@ -39,17 +40,33 @@ class Retention(Rule):
         if start <= replica.start:
             return
         allowed = max(replica.start, self._requested(replica) if replica.leads else committed.start)
+        configs, remote = replica.configs[-2:], replica.partition.remote
+        if remote.start_offset >= 0 or replica.log.config.remote_storage_enable:
+            allowed = self._allowed_by_store(replica, allowed)
+            configs = [config.local if config.remote_storage_enable else config for config in configs]
         size = sum(len(entry.data) for entry in replica.entries)
         for entry in replica.between(replica.start, start) if start > allowed else ():
             size -= len(entry.data)
             age_ms = replica.node.broker.now.wall_ms - entry.batch.max_timestamp
-            if entry.end > allowed and not any(_expired(config, age_ms, size) for config in replica.configs[-2:]):
+            if entry.end > allowed and not any(is_expired(config, age_ms, size) for config in configs):
                 text = f"offset {entry.base} is deleted at the age of {age_ms} ms, with {size} bytes after it"
                 replica.fail(f"{text}, but no config and no request allows it", Guarantee.RETENTION)
         if start > allowed and not replica.between(replica.start, start) and replica.at(start - 1) is not None:
             replica.fail(f"the log starts at {start}, but only {allowed} was requested", Guarantee.RETENTION)
         if replica.leads:
             committed.start = max(committed.start, start)
+
+    @staticmethod
+    def _allowed_by_store(replica: Replica, allowed: int) -> int:
+        """Check that the store has the deleted records. Return the offset below which they need not have expired on this disk."""
+        log, remote, committed = replica.log, replica.partition.remote, replica.committed
+        # A follower may be told a start that its metadata does not have yet. Until the first segment, it is the leader's own.
+        if log.start_offset > max(remote.end_offset, 0 if replica.leads else committed.start):
+            text = f"the records below offset {log.start_offset} are deleted, but only those below {remote.end_offset}"
+            replica.fail(f"{text} are in the store", Guarantee.REMOTE_RECORDS)
+        continues_remote = not log.segments and not replica.partition.leads
+        needs_room = replica.node.broker.tiering._disk_is_full  # noqa: SLF001  # no effect shows it
+        return max(allowed, remote.end_offset if continues_remote or needs_room else remote.start_offset)
 
     def leading(self, replica: Replica) -> None:
         """The followers take the start that this replica had reached as a follower."""
@@ -84,16 +101,18 @@ class Retention(Rule):
                 leader = node.replicas.get(key)
                 if leader is None or part.error_code or len(wanted) > 1:  # with several, the ISR may have changed since
                     continue
+                published = leader.partition.remote.start_offset  # each later leader has it in its metadata
                 for node_id in leader.partition.isr:
                     member = self.observer.nodes[node_id].replicas.get(key)
                     if member is None or member.committed is not leader.committed:
                         continue
-                    if member.leader_epoch == leader.leader_epoch and member.start < wanted[key]:
+                    if member.leader_epoch == leader.leader_epoch and max(member.start, published) < wanted[key]:
                         text = f"the deletion below {wanted[key]} is confirmed, but replica {node_id} starts at {member.start}"
                         leader.fail(text, Guarantee.CONFIRMED_IS_COMMITTED)
 
 
-def _expired(config: LogConfig, age_ms: int, size_after: int) -> bool:
+def is_expired(config: LogConfig, age_ms: int, size_after: int) -> bool:
+    """Whether retention may remove a batch of this age that has so many bytes after it."""
     return config.deletes and (0 <= config.retention_ms < age_ms or 0 <= config.retention_bytes <= size_after)
 
 

@@ -120,7 +120,7 @@ class FollowerFetches(Rule):
         if replica is None or self.observer.damaged:
             return take(partition, data)
         position, log = self._position(replica), partition.log
-        start, end = log.start_offset, log.end_offset
+        start, end = replica.update().first, log.end_offset
         if position.offset != end:
             text = f"a follower in epoch {partition.leader_epoch} at offset {end} uses the answer to an earlier fetch"
             replica.fail(text, Guarantee.REPLICAS_AGREE)
@@ -128,7 +128,7 @@ class FollowerFetches(Rule):
         position.offset = log.end_offset
         if data.records and log.end_offset < end:
             return result  # the log begins again at an earlier batch, and takes this answer after a sync
-        if data.records or data.high_watermark < 0 or log.start_offset != start:
+        if data.records or data.high_watermark < 0 or replica.update().first != start:
             self._postpone(replica, max(RETRY_MS, node.broker.config.get_int("replica.fetch.backoff.ms")))
         return result
 

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, NoReturn, TypeAlias
 
 from tautolog.campaign.checks import Check, Running
-from tautolog.campaign.checks.logs import Committed, Entry, LogCopy
+from tautolog.campaign.checks.logs import Committed, Entry, LogCopy, Transaction
 from tautolog.core.broker import Broker
 from tautolog.core.messages._base import Buffer, Message
 from tautolog.core.messages.fetch import FetchRequest
@@ -77,6 +77,22 @@ class Replica(LogCopy):
         self.recovered = True
         """Whether the high watermark is still the one from the checkpoint."""
         self.closed = False
+
+    @property
+    def first(self) -> int:
+        """The start offset for clients. `start` is that of the local records, and the metadata has that of a tiered partition."""
+        remote = self.partition.remote
+        return remote.start_offset if remote.segments else max(remote.start_offset, self.start)
+
+    def history(self, start: int, end: int) -> list[Entry]:
+        """`between`, with the committed batches that are only in the object store."""
+        start = max(start, self.first)
+        remote = self.committed.between(start, min(end, self.start)) if start < self.start else []
+        return remote + self.between(start, end)
+
+    def transaction_of(self, entry: Entry) -> Transaction | None:
+        """The transaction of a batch of `history`. That of a remote batch has ended, even if this replica lacks its marker."""
+        return (self.committed if entry.end <= self.start else self).transaction_at.get(entry.base)
 
     def fail(self, text: str, guarantee: Guarantee) -> NoReturn:
         """Report a broken invariant of this partition."""

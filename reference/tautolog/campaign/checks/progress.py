@@ -253,7 +253,8 @@ def _is_disk_error(text: str) -> bool:
 
 
 def _has_expired_segment(replica: Replica) -> bool:
-    log, config = replica.log, replica.log.config
+    log, tiered = replica.log, replica.log.config.remote_storage_enable
+    config = log.config.local if tiered else log.config
     if not config.deletes or not log.segments or (config.retention_ms < 0 and config.retention_bytes < 0):
         return False
     first = log.segments[0]
@@ -262,6 +263,12 @@ def _has_expired_segment(replica: Replica) -> bool:
     # The copy does not have the batches below the start, which may have any timestamp.
     if not entries or end > replica.high_watermark or first.base_offset < replica.start:
         return False
+    if tiered and (end > replica.partition.remote.end_offset or not replica.committed.has(replica.entries[-1])):
+        return (
+            False  # it waits for the upload, or for the truncation of records that may differ from the published ones
+        )
+    if tiered and end > log.checkpointed_to and replica.high_watermark < replica.end:
+        return False  # it waits for a checkpoint, which is written when its records are committed
     newest_ms = max(entry.batch.max_timestamp for entry in entries)
     too_old = newest_ms >= 0 and 0 <= config.retention_ms < replica.node.broker.now.wall_ms - newest_ms
     return (too_old and len(log.segments) > 1) or 0 <= config.retention_bytes <= log.size_bytes - first.size

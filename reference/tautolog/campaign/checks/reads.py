@@ -37,7 +37,7 @@ from tautolog.sim.guarantees import Guarantee
 _READ_COMMITTED: Final = 1
 _FOLLOWERS_SINCE: Final = 11
 _IDS_SINCE: Final = 13
-_LATEST, _EARLIEST, _MAX_TIMESTAMP = -1, -2, -3
+_LATEST, _EARLIEST, _MAX_TIMESTAMP, _EARLIEST_LOCAL, _LATEST_TIERED = -1, -2, -3, -4, -5
 
 _Positions: TypeAlias = dict[tuple[str | bytes, int], FetchPartition]
 """The partitions of a fetch, by the name or the id of their topic."""
@@ -141,8 +141,10 @@ class Fetches(Rule):
                 positions, ends = asked.notes[self]
                 for key, wanted in positions.items():
                     replica = _replica(node, key)
-                    if replica not in ends or replica is None or not replica.leads or replica.start > 0:
+                    if replica not in ends or replica is None or not replica.leads or replica.first > 0:
                         continue  # a deletion can end the wait for a transaction, and wakes nobody
+                    if wanted.fetch_offset < replica.start:
+                        continue  # it waits for the object store
                     offset = max(wanted.fetch_offset, ends[replica], replica.epoch_start)
                     if _readable(replica, offset, committed=asked.body.isolation_level == _READ_COMMITTED):
                         replica.fail(f"a fetch still waits, although it could read offset {offset}", Guarantee.PROGRESS)
@@ -160,10 +162,12 @@ def _stable_offsets(replica: Replica) -> tuple[int, int]:
     """
     offset, committed = replica.high_watermark, replica.committed
     lowest = 0 if committed.unclean else committed.stable_offset(offset)
-    return max(lowest, replica.start), max(replica.stable_offset(offset), replica.start)
+    first = min(replica.first, offset)  # a follower can have the start in its metadata before the records
+    return max(lowest, first), max(replica.stable_offset(offset), replica.start, first)
 
 
 def _readable(replica: Replica, offset: int, *, committed: bool) -> bool:
+    """Whether a fetch must get records at once. Those in the object store may still be on their way."""
     end = _stable_offsets(replica)[0] if committed else replica.high_watermark
     return offset >= replica.start and replica.index(offset) < replica.index(end)
 
@@ -187,8 +191,8 @@ def _check_session(
 ) -> None:
     if data is not None:
         session.told[key] = data.log_start_offset, data.high_watermark
-    elif session.told.get(key) != (replica.start, replica.high_watermark):
-        text = f"a fetch session is not told the start {replica.start} and the high watermark {replica.high_watermark}"
+    elif session.told.get(key) != (replica.first, replica.high_watermark):
+        text = f"a fetch session is not told the start {replica.first} and the high watermark {replica.high_watermark}"
         replica.fail(text, Guarantee.READS)
     served = data is not None and (
         data.records or data.error_code or data.diverging_epoch.end_offset >= 0 or data.preferred_read_replica >= 0
@@ -203,8 +207,9 @@ def _check_session(
 
 def _check_divergence(replica: Replica, wanted: FetchPartition, data: PartitionData) -> None:
     """A consumer learns it if the record before its position is another one than it has read (KIP-595)."""
-    last, diverges = replica.at(wanted.fetch_offset - 1), data.diverging_epoch.end_offset >= 0
-    if last is None or wanted.fetch_offset <= replica.start or not 0 <= wanted.last_fetched_epoch <= last.epoch:
+    offset, diverges = wanted.fetch_offset, data.diverging_epoch.end_offset >= 0
+    last = (replica if offset > replica.start else replica.committed).at(offset - 1)
+    if last is None or offset <= replica.first or not 0 <= wanted.last_fetched_epoch <= last.epoch:
         return
     if diverges == (wanted.last_fetched_epoch == last.epoch):
         text = f"a fetch at offset {wanted.fetch_offset} after epoch {wanted.last_fetched_epoch} is told"
@@ -212,9 +217,9 @@ def _check_divergence(replica: Replica, wanted: FetchPartition, data: PartitionD
 
 
 def _check_refusal(replica: Replica, wanted: FetchPartition, data: PartitionData) -> None:
-    inside = replica.start <= wanted.fetch_offset <= replica.end and wanted.last_fetched_epoch < 0
+    inside = replica.first <= wanted.fetch_offset <= replica.end and wanted.last_fetched_epoch < 0
     if inside and data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-        text = f"offset {wanted.fetch_offset} is refused, but the log has {replica.start} to {replica.end}"
+        text = f"offset {wanted.fetch_offset} is refused, but the log has {replica.first} to {replica.end}"
         replica.fail(text, Guarantee.READS)
 
 
@@ -222,14 +227,14 @@ def _check_offsets(replica: Replica, wanted: FetchPartition, data: PartitionData
     if wanted.current_leader_epoch not in {-1, replica.leader_epoch}:
         text = f"a fetch of epoch {wanted.current_leader_epoch} is served in epoch {replica.leader_epoch}"
         replica.fail(text, Guarantee.FENCED_BROKER)
-    if not replica.start <= wanted.fetch_offset <= replica.end:
-        text = f"a fetch at offset {wanted.fetch_offset} is served, but the log has {replica.start} to {replica.end}"
+    if not replica.first <= wanted.fetch_offset <= replica.end:
+        text = f"a fetch at offset {wanted.fetch_offset} is served, but the log has {replica.first} to {replica.end}"
         replica.fail(text, Guarantee.READS)
     lowest, highest = _stable_offsets(replica)
     told = data.log_start_offset, data.high_watermark
-    if told != (replica.start, replica.high_watermark) or not lowest <= data.last_stable_offset <= highest:
+    if told != (replica.first, replica.high_watermark) or not lowest <= data.last_stable_offset <= highest:
         text = f"a fetch gets the start, last stable offset and high watermark {told[0]}, {data.last_stable_offset}, {told[1]}"
-        replica.fail(f"{text}, but they are {replica.start}, {highest}, {replica.high_watermark}", Guarantee.READS)
+        replica.fail(f"{text}, but they are {replica.first}, {highest}, {replica.high_watermark}", Guarantee.READS)
 
 
 def _is_intact(records: bytes, batch: Batch) -> bool:
@@ -245,7 +250,7 @@ def _check_records(replica: Replica, offset: int, data: PartitionData, *, commit
     ):
         return  # a read of recent data is not checked, and the consumer notices the wrong checksum
     sent: list[Entry] = []
-    for entry in replica.between(offset, data.last_stable_offset if committed else data.high_watermark):
+    for entry in replica.history(offset, data.last_stable_offset if committed else data.high_watermark):
         if not records.startswith(entry.data, position):
             break
         sent.append(entry)
@@ -266,7 +271,7 @@ def _check_records(replica: Replica, offset: int, data: PartitionData, *, commit
             if not entry.commits:
                 skipped.discard(batch.producer_id)
         elif batch.is_transactional and batch.record_count:
-            aborted = replica.transaction_at[entry.base].aborted
+            aborted = (transaction := replica.transaction_of(entry)) is not None and transaction.aborted
             if aborted != (batch.producer_id in skipped):
                 told = "an aborted batch as committed" if aborted else "a committed batch as aborted"
                 replica.fail(f"a fetch at offset {offset} gets {told}, at {entry.base}", Guarantee.ATOMIC_TRANSACTIONS)
@@ -302,10 +307,10 @@ def _check_acquired(replica: Replica, data: Any, *, committed: bool) -> None:
         what = f"a member acquires the offsets {acquired.first_offset} to {acquired.last_offset}"
         if acquired.last_offset >= end:
             replica.fail(f"{what}, but may read only below {end}", Guarantee.READS)
-        for entry in replica.entries[replica.index(acquired.first_offset) :]:
+        for entry in replica.history(acquired.first_offset, replica.end):
             if entry.base > acquired.last_offset:
                 break
-            transaction = replica.transaction_at.get(entry.base)
+            transaction = replica.transaction_of(entry)
             hidden = committed and transaction is not None and transaction.aborted
             if not entry.batch.is_control and entry.batch.record_count and hidden == (entry.base in sent):
                 problem = "gets the aborted batch" if hidden else "does not get the batch"
@@ -333,9 +338,14 @@ class Lookups(Rule):
 
         around(node.broker.replicas.replication, "placed", placed)
 
+    def received(self, node: Node, asked: Asked) -> None:
+        """A search in the object store takes several steps."""
+        asked.notes[self] = _tiered_logs(node, asked.body)
+
     def answered(self, node: Node, asked: Asked, answer: Any) -> None:
-        """An answer of a later step is not checked, because the log may have changed since the search."""
-        if node.request is not asked:
+        """An answer of a later step is checked only if it is about tiered logs, and these have not changed since the search."""
+        before = asked.notes.get(self)
+        if node.request is not asked and (not before or before != _tiered_logs(node, asked.body)):
             return
         if isinstance(answer, OffsetForLeaderEpochResponse):
             self._check_epochs(node, asked.body, answer)
@@ -368,12 +378,22 @@ class Lookups(Rule):
                     replica.fail(f"{text} that does not lead in it", Guarantee.FENCED_BROKER)
                 if part.end_offset < 0 and epoch != replica.leader_epoch:
                     continue
-                lowest = max((entry.end for entry in replica.entries if entry.epoch <= epoch), default=0)
-                highest = min((entry.base for entry in replica.entries if entry.epoch > epoch), default=replica.end)
-                if not lowest <= part.end_offset <= max(highest, replica.start):
+                entries = replica.history(0, replica.end)
+                lowest = max((entry.end for entry in entries if entry.epoch <= epoch), default=0)
+                highest = min((entry.base for entry in entries if entry.epoch > epoch), default=replica.end)
+                if not lowest <= part.end_offset <= max(highest, replica.first):
                     replica.fail(
                         f"epoch {epoch} ends at offset {highest}, but the answer is {part.end_offset}", Guarantee.READS
                     )
+
+
+def _tiered_logs(node: Node, body: object) -> list[object]:
+    """The states of the logs that a ListOffsets names. The list is empty unless all have remote segments."""
+    topics = body.topics if isinstance(body, ListOffsetsRequest) else []
+    named = [node.replica(topic.name, part.partition_index) for topic in topics for part in topic.partitions]
+    tiered = [one for one in named if one is not None and one.partition.remote.segments]
+    states: list[object] = [(one, one.leader_epoch, one.first, one.high_watermark, one.end) for one in tiered]
+    return states if len(tiered) == len(named) else []
 
 
 def _check_listed(
@@ -392,13 +412,15 @@ def _check_listed(
             replica.fail(text, Guarantee.OFFSETS_GROW)
         right = [min(max(answer.offset, lowest), highest)]
     elif timestamp == _EARLIEST:
-        right = [replica.start]
+        right = [replica.first]
+    elif timestamp == _EARLIEST_LOCAL:
+        right = [max(replica.first, replica.start)]
+    elif timestamp == _LATEST_TIERED:
+        right = [segments[-1].end_offset - 1 if (segments := replica.partition.remote.segments) else -1]
     elif timestamp >= 0 or timestamp == _MAX_TIMESTAMP:
-        records = [record for entry in replica.entries for record in entry.records if record.offset >= replica.start]
-        if any(
-            entry.batch.log_append_time and entry.batch.record_count != entry.end - entry.base
-            for entry in replica.entries
-        ):
+        entries = replica.history(0, replica.end)
+        records = [record for entry in entries for record in entry.records if record.offset >= replica.first]
+        if any(entry.batch.log_append_time and entry.batch.record_count != entry.end - entry.base for entry in entries):
             return  # Kafka answers with the first offset of such a batch, which the cleaner may have removed
         least = timestamp if timestamp >= 0 else max((record.timestamp for record in records), default=0)
         first = next((record.offset for record in records if record.timestamp >= max(least, 0)), -1)

@@ -65,6 +65,7 @@ class Replication(Rule):
             return
         unclean = any(committed.leader_epoch < one <= epoch for one in committed.unclean)
         committed.leader_epoch = epoch
+        _continues_published(replica)
         if unclean:
             self._begin_again(replica)
         elif not _has_committed(replica):
@@ -74,13 +75,14 @@ class Replication(Rule):
 
     def _begin_again(self, replica: Replica) -> None:
         committed, node = replica.committed, replica.node
+        published = max(replica.partition.remote.end_offset, 0)  # no election loses these records
         if committed.writer == (node.node_id, node.disk_number) and self.observer.always:
             # The same disk has all that was synced, and no other node has seen more.
             committed.end = min(committed.end, replica.end)
             committed.replace(committed.between(0, committed.end))
         elif not _has_committed(replica):
-            committed.lost, committed.end = True, 0
-            committed.replace([])
+            committed.lost, committed.end = True, published
+            committed.replace(committed.between(0, published))
         else:
             return
         committed.since_epoch, committed.known_from = replica.leader_epoch, replica.end
@@ -274,6 +276,14 @@ def _position(leader: Replica, follower: int) -> int:
     """The offset up to which the leader believes that a follower has all records, or -1."""
     state = leader.partition.in_sync
     return -1 if state is None or follower not in state.progress else state.progress[follower].end_offset
+
+
+def _continues_published(leader: Replica) -> None:
+    end = leader.partition.remote.end_offset
+    last = leader.at(end - 1) if leader.partition.remote.segments else None
+    if leader.end < end or (last is not None and not leader.committed.has(last)):
+        text = f"the records below offset {end} are published, but the new leader has {'fewer' if leader.end < end else 'others'}"
+        leader.fail(text, Guarantee.REMOTE_RECORDS)
 
 
 def _has_committed(replica: Replica) -> bool:

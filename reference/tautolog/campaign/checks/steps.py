@@ -30,6 +30,7 @@ from tautolog.campaign.checks.refusals import Refusals
 from tautolog.campaign.checks.replication import Replication
 from tautolog.campaign.checks.spreading import OwnMoves
 from tautolog.campaign.checks.terms import LeaderEpochs, Proposals
+from tautolog.campaign.checks.tiering import RemoteRetention, Uploads
 from tautolog.campaign.checks.transactions import Transactions
 from tautolog.campaign.swarm.features import Mix
 
@@ -45,6 +46,8 @@ RULES: Final = (
     FlushedRecords,
     Checksums,
     Retention,
+    RemoteRetention,
+    Uploads,
     Compaction,
     Recovery,
     Fetches,

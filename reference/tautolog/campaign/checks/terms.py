@@ -105,7 +105,11 @@ def _positions(leader: Replica) -> Iterator[tuple[FetchPartition, bool]]:
         yield position(end + 1, epoch), False
         if epoch + 1 < current and epoch + 1 not in ends:
             yield position(end, epoch + 1), False
-    if leader.start and ends and min(ends):  # the records that would show a difference are deleted
+    if leader.first < leader.start:  # the metadata has the epoch of the record before the local log
+        if (last := leader.committed.at(leader.start - 1)) is not None:
+            yield position(leader.start, last.epoch), True
+            yield position(leader.start, last.epoch + 1), False
+    elif leader.start and ends and min(ends):  # the records that would show a difference are deleted
         yield position(leader.start, min(ends) - 1), False
 
 

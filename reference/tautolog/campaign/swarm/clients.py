@@ -22,7 +22,7 @@ from tautolog.campaign.applications import (
     SharedState,
 )
 from tautolog.campaign.participants import Make, Participants
-from tautolog.campaign.swarm import repairs, settings
+from tautolog.campaign.swarm import repairs, settings, tiering
 from tautolog.campaign.swarm.faults import draw_bad_disks, draw_faults, draw_new_disks
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.housekeeping import EXPIRING, FillingApplication, MovingApplication, TailingApplication
@@ -104,8 +104,16 @@ class Swarm(Participants):
         """Choose the topics, each with its number of partitions and its configs."""
         draw = partial(settings.topic_configs, self.world.choices, self.mix)
         kept = draw(expiring=False)
-        expiring = {EXPIRING: (1, draw(expiring=True))} if Feature.RETENTION in self.mix else {}
-        return {**{topic: (partitions, kept) for topic, partitions in self.shared.topics.items()}, **expiring}
+        topics = {topic: (partitions, kept) for topic, partitions in self.shared.topics.items()}
+        if Feature.RETENTION in self.mix:
+            topics[EXPIRING] = 1, draw(expiring=True)
+        for topic, (partitions, configs) in topics.items() if Feature.TIERED_STORAGE in self.mix else ():
+            if topic != COPIES or Feature.COMPACTION not in self.mix:
+                topics[topic] = (
+                    partitions,
+                    configs | tiering.tiered_configs(self._stream(f"tiered/{topic}"), self.mix.pause_ms),
+                )
+        return dict(topics)
 
     def groups(self) -> dict[str, Mapping[str, str]]:
         """Choose the configs of the share group."""
@@ -124,6 +132,9 @@ class Swarm(Participants):
             )
         faults += draw_bad_disks(self.world.choices.stream("faults/disks"), self.mix, brokers, after_ms=after_ms)
         faults += repairs.draw_damage(self.world.choices.stream("faults/damage"), self.mix, brokers, after_ms=after_ms)
+        faults += tiering.draw_store_faults(
+            self.world.choices.stream("faults/store"), self.mix, brokers, after_ms=after_ms
+        )
         return sorted(faults, key=lambda one: one.at_ms)
 
     def populate(self) -> None:

@@ -8,6 +8,7 @@
 3. The clients end without a word, and all brokers start again. So each state is loaded from a disk. With the feature
    `new-disks`, more disks are then replaced in turn.
 4. Each replica leads in turn, takes a write, and is read from its beginning. So each broker is each coordinator, too.
+5. With the feature `tiered-storage`, the store must get all complete segments, and lose all other objects.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from tautolog.campaign.applications import (
 )
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.faults import Nemesis
-from tautolog.campaign.swarm import repairs
+from tautolog.campaign.swarm import repairs, tiering
 from tautolog.campaign.swarm.clients import GROUPS, Swarm
 from tautolog.campaign.swarm.features import Feature
 from tautolog.campaign.swarm.tolerance import has_vote
@@ -122,6 +123,8 @@ class SwarmEnding(Ending):
                 self._until(partial(self._offsets_differ, offsets))
             self._until(self._groups_are_empty, self._applications_rest, self._cluster_rests)
             self._until(self._swarm.crew.unfinished, self._cluster_rests)
+            if Feature.TIERED_STORAGE in self._mix:
+                self._until(self._cluster_rests, lambda: tiering.unfinished(self.world.store, self._brokers()))
         except _Unfinished as unfinished:
             return unfinished.waiting
         return []

@@ -37,6 +37,8 @@ class Feature(StrEnum):
     """The workload's topics are compacted, and one of them gets records that replace each other."""
     RETENTION = "retention"
     """A topic loses its old records, by time, by size and by DeleteRecords."""
+    TIERED_STORAGE = "tiered-storage"
+    """The workload's topics move their records to an object store, which has faults. With `compaction`, `audit` stays local."""
     REASSIGNMENT = "reassignment"
     SPREADING = "spreading"
     """Topics are created while a broker is away, the controller moves their replicas back, and brokers are cordoned."""
@@ -81,6 +83,7 @@ _PER_MILLION: Final = {
     Feature.COPYING: 200_000,
     Feature.COMPACTION: 450_000,
     Feature.RETENTION: 350_000,
+    Feature.TIERED_STORAGE: 300_000,
     Feature.REASSIGNMENT: 250_000,
     Feature.SPREADING: 200_000,
     Feature.DAMAGE: 350_000,
@@ -135,6 +138,7 @@ _ODDS: Final = {
         {
             Feature.TRANSACTIONS: 85, Feature.RETENTION: 70, Feature.COMPACTION: 60, Feature.READER: 40,
             Feature.ODD_BATCHES: 40, Feature.SMALL_LIMITS: 50, Feature.PRODUCER_EXPIRY: 25, Feature.LIVENESS: 25,
+            Feature.TIERED_STORAGE: 25,
         },
     ),
     Focus.GROUPS: _Odds(
@@ -150,7 +154,7 @@ _ODDS: Final = {
         (3, 3, 3, 3, 4),
         {
             Feature.RETENTION: 35, Feature.REASSIGNMENT: 30, Feature.LATE_SYNCS: 45, Feature.TRANSACTIONS: 25,
-            Feature.SMALL_LIMITS: 25, Feature.LIVENESS: 25, Feature.SPREADING: 20,
+            Feature.SMALL_LIMITS: 25, Feature.LIVENESS: 25, Feature.SPREADING: 20, Feature.TIERED_STORAGE: 40,
         },
     ),
     Focus.MOVES: _Odds((3,), {Feature.LATE_SYNCS: 35, Feature.SMALL_LIMITS: 25, Feature.RACKS: 15}, rarer=20),

@@ -19,6 +19,7 @@ from tautolog.core.metadata import displaced
 from tautolog.core.partition.fetches import BY_RACK
 from tautolog.core.repair import scrubber
 from tautolog.core.share.states import RETRY_MS
+from tautolog.sim import object_store
 from tautolog.sim.choices import Choices
 
 Values = Mapping[str, Sequence[int | float | str]]
@@ -75,6 +76,8 @@ def broker_settings(choices: Choices, mix: Mix) -> dict[str, str]:
         # only data below a recovery point, and outside the active segment of a running broker, is old
         values["log.flush.offset.checkpoint.interval.ms"] = [timeout]
         values["log.roll.ms"] = [timeout, timeout // 2]
+    if Feature.TIERED_STORAGE in mix:
+        values |= _tiered_storage(mix)
     if Feature.RACKS in mix:
         values["replica.selector.class"] = [BY_RACK]
     if Feature.LOGINS in mix:
@@ -135,6 +138,17 @@ def _logs(mix: Mix) -> Values:
         "log.message.timestamp.type": ["CreateTime", "CreateTime", "CreateTime", "LogAppendTime"],
         "log.message.timestamp.after.max.ms": [NEVER],  # a broker whose clock is late must not refuse records for ever
         "compression.type": ["producer", "producer", "producer", "producer", "gzip", "uncompressed"],
+    }
+
+
+def _tiered_storage(mix: Mix) -> Values:
+    return {
+        "remote.storage.url": [object_store.URL],
+        "remote.log.manager.task.interval.ms": [mix.pause_ms, mix.pause_ms // 2],
+        "remote.log.manager.copy.max.bytes.per.second": [NEVER, NEVER, 20_000],
+        "remote.log.manager.fetch.max.bytes.per.second": [NEVER, NEVER, 50_000],
+        "remote.log.reader.threads": [10, 1],
+        "remote.read.cache.bytes": [64 << 20, 64 << 20, 20_000, 1],
     }
 
 

@@ -278,6 +278,8 @@ class Partition:
         """No open transaction has records below it (KIP-98)."""
         log = self.log
         stable = log.producers.last_stable_offset(log.high_watermark)
+        if stable < self.remote.start_offset:  # the log applies the start in the metadata a moment later
+            stable = min(self.remote.start_offset, log.high_watermark)
         return stable if stable > log.start_offset else log.start_offset  # noqa: FURB136  # `max` is slower
 
     def epoch_at(self, offset: int) -> int:

@@ -212,6 +212,8 @@ class MetadataLoads(Check):
                 wanted[key] = {"topic id": topic.topic_id, "config": twin.replicas.log_config(topic)}
                 if partition is not None:
                     live[key] = {"topic id": partition.topic_id, "config": partition.log.config}
+                    if known.leader == broker.node_id and partition in replicas.restarts._running:
+                        continue  # it takes the new state when its log continues the remote segments
                     if (
                         partition.partition_epoch <= known.partition_epoch
                     ):  # else the controller has answered with a later state

@@ -53,7 +53,7 @@ WRONG: Final[Mapping[Resource, Sequence[tuple[str, str]]]] = {
         ("max.message.bytes", "-1"),
         ("message.timestamp.type", "Never"),
         ("preallocate", "maybe"),
-        ("remote.storage.enable", "true"),
+        ("local.retention.ms", "-3"),
         ("leader.replication.throttled.replicas", "x"),
     ],
     Resource.GROUP: [

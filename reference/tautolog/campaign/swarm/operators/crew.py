@@ -23,6 +23,7 @@ from tautolog.campaign.swarm.operators.rivals import OtherRival, Rival
 from tautolog.campaign.swarm.operators.sharers import Sharers
 from tautolog.campaign.swarm.operators.spreading import Spreading
 from tautolog.campaign.swarm.operators.stragglers import Stragglers
+from tautolog.campaign.swarm.operators.tiers import Tiers
 from tautolog.campaign.swarm.operators.topics import Topics
 from tautolog.campaign.swarm.operators.transactions import Transactions
 from tautolog.campaign.swarm.operators.transactors import Transactors
@@ -54,6 +55,7 @@ KINDS: Final[tuple[tuple[type[Operator], Feature, int, int], ...]] = (
     (Rival, Feature.ADMIN, 120_000, 60),
     (OtherRival, Feature.ADMIN, 0, 60),
     (Spreading, Feature.SPREADING, 1_000_000, 50),
+    (Tiers, Feature.TIERED_STORAGE, 1_000_000, 100),
     (security.Acls, Feature.LOGINS, 500_000, 10),
     (security.Users, Feature.LOGINS, 300_000, 8),
     (security.Quotas, Feature.QUOTAS, 700_000, 8),
@@ -67,6 +69,7 @@ _OF_QUORUM: Final[Mapping[type[Operator], int]] = {
     Configs: 300_000,
     Tuning: 300_000,
     Spreading: 1_000_000,
+    Tiers: 1_000_000,
 }
 """The operators of a seed with the focus on the quorum. They keep the metadata log busy, so that a node that is away misses something."""
 

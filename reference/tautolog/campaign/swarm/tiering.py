@@ -1,0 +1,82 @@
+"""The feature `tiered-storage`: its configs, the faults of the store, and what the store must have at the end of a run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from tautolog.campaign.checks.tiering import objects_of, published
+from tautolog.campaign.swarm.features import Feature, Mix
+from tautolog.core.broker import Broker
+from tautolog.core.remote import keys
+from tautolog.sim.choices import Stream
+from tautolog.sim.faults import FAULTS, Fault
+from tautolog.sim.object_store import SimStore
+
+_TROUBLES: Final = tuple(name for name, kind in FAULTS.items() if kind.layer == "store")
+_EVENTS: Final = ("uploading", "uploading", "uploaded", "uploaded", "remote-read", "remote-deletion")
+
+
+def tiered_configs(stream: Stream, pause_ms: int) -> dict[str, str]:
+    """Draw the configs of a tiered topic. Its records leave the disks within a run, and each `retention.*` of a seed allows them."""
+    by_time, by_size = stream.pick([(True, False), (False, True), (True, True)])
+    return {
+        "remote.storage.enable": "true",
+        "cleanup.policy": "delete",
+        "internal.segment.bytes": str(stream.pick([1 << 30, 4000, 4000])),
+        "segment.ms": str(stream.pick([2 * pause_ms, pause_ms, pause_ms // 2])),
+        "local.retention.ms": str(stream.pick([pause_ms, pause_ms // 3]) if by_time else -2),
+        "local.retention.bytes": str(stream.pick([400, 1, 1]) if by_size else -2),
+    }
+
+
+def draw_store_faults(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms: int) -> Iterator[Fault]:
+    """Draw troubles of the store, and brokers that end or fall silent while they use it."""
+    timeout = mix.timeout_ms
+    troubles = stream.some(_TROUBLES, 400_000)
+    for _ in range(stream.between(1, 5) if Feature.TIERED_STORAGE in mix else 0):
+        at_ms = after_ms + stream.between(100, mix.seconds * 1000)
+        kind, for_ms = stream.pick([*troubles, "store-late-writes"]), stream.between(timeout // 4, 2 * timeout)
+        in_ms = kind in {"store-slow", "store-late-writes"}
+        amount = stream.between(100, 3 * timeout) if in_ms else stream.between(*FAULTS[kind].amounts)
+        if stream.below(3):
+            yield Fault(at_ms, kind, (stream.pick([*brokers, "@leader", "@brokers", "@brokers"]),), for_ms, amount)
+        if stream.below(2):  # its write arrives when the next leader works
+            end = stream.pick(["kill", "kill", "power-off", "pause", "isolate"])
+            down_ms = stream.between(1, stream.pick([timeout // 4, 3 * timeout]))
+            event, delay_us = stream.pick(_EVENTS), stream.below(stream.pick([1, 3000, 30_000]))
+            yield Fault(at_ms, end, ("@node",), down_ms, on=event, skip=stream.below(4), delay_us=delay_us)
+
+
+def unfinished(store: SimStore, brokers: Sequence[Broker]) -> list[str]:
+    """The complete segments that are not in the store, and the objects that nobody refers to. The cluster must be at rest."""
+    if store.writes_on_their_way:
+        return ["a write is on its way to the store"]
+    waiting = [
+        f"{partition.topic}-{partition.index}: the records from offset {offset} on are not uploaded"
+        for broker in brokers
+        for partition in broker.replicas.partitions.values()
+        if partition.leads and (log := partition.log).config.remote_storage_enable and log.segments
+        if (offset := max(partition.remote.end_offset, log.start_offset)) < log.segments[-1].base_offset
+        and not (log.config.remote_log_copy_disable or log.config.remote_copy_lag_ms)
+    ]
+    newest = max(brokers, key=lambda broker: broker.metadata.end_offset)
+    image, cluster_id = newest.image, newest.cluster_id
+    wanted = {
+        key
+        for folder, segment in published(image, cluster_id)
+        for key in (*objects_of(folder, segment), keys.published_key(folder, segment))
+    }
+    waiting += [f"the store lacks {key}" for key in sorted(wanted - store.data.keys())]
+    undescribed = {
+        keys.partition_folder(cluster_id, topic.name, topic.topic_id, index)
+        for topic in image.topics.values()
+        for index in range(len(topic.partitions) * topic.tiered)
+    }
+    for key in sorted(store.data.keys() - wanted, reverse=True):
+        folder = key.rpartition("/")[0]
+        if keys.state_of(key) is None or folder not in undescribed:
+            waiting.append(f"nobody refers to the object {key}")
+        else:
+            undescribed.remove(folder)
+    return waiting + [f"the store has no description of {folder}" for folder in sorted(undescribed)]
