@@ -62,6 +62,7 @@ def test_only_the_run_that_succeeds_sends(bootstrap, guarantee, tmp_path):
     assert [one.value for one in records] == [b"run 2", b"\xff", b'{"a":[1]}', b'{"total":20}', None]
     assert {one.key for one in records} == {"é".encode()}
     assert records[0].headers[0] == ("source", b"shop")
+    assert ("tautolog.id" in dict(records[0].headers)) == (guarantee != "transactional")
 
 
 def test_handler_sends_to_its_own_topic_with_copied_headers_and_without_await(broker):
