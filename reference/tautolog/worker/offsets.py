@@ -81,10 +81,13 @@ class Offsets:
     def finish(self, offsets: Collection[int]) -> None:
         """Record that these messages are finished."""
         taken, finished = self._taken, self._finished
-        finished.update(offsets)
-        self._unsaved.extend(offsets)
-        while taken and taken[0] in finished:
-            finished.remove(taken.popleft())
+        self._unsaved += offsets
+        if not finished and len(offsets) == 1 and taken and taken[0] in offsets:  # the usual case needs no set
+            taken.popleft()
+        else:
+            finished.update(offsets)
+            while taken and taken[0] in finished:
+                finished.remove(taken.popleft())
         self.committable = taken[0] if taken else self.next
 
     def unsaved(self) -> list[range]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Awaitable, Callable, Collection
 
 from tautolog.worker.assigned import Assigned, Job
@@ -30,7 +31,9 @@ class Runners:
         self.count = count
         self._allowed = allowed
         self._ordered = queue_for(subscriptions, count)
-        self._queue = self._ordered or asyncio.Queue[Job]()
+        # An `asyncio.Queue` would cost a twentieth of the worker's time for a message.
+        self._jobs = deque[Job]() if self._ordered is None else self._ordered
+        self._idle: deque[asyncio.Future[None]] = deque()
         self._runners: dict[asyncio.Task[None], Runner] = {}
         self._witness: asyncio.Task[object]
         self._busy_tasks = count
@@ -51,7 +54,15 @@ class Runners:
 
     def put(self, job: Job) -> None:
         """Run the job as soon as a task is free."""
-        self._queue.put_nowait(job)
+        self._jobs.append(job)
+        if self._idle:
+            self._wake_one()
+
+    def _wake_one(self) -> None:
+        while self._jobs and self._idle:
+            if not (idle := self._idle.popleft()).done():
+                idle.set_result(None)
+                return
 
     @property
     def busy_seconds(self) -> float:
@@ -65,7 +76,9 @@ class Runners:
         self._busy_seconds += (now - self._counted_until) * self._busy_share
         self._counted_until = now
         self._busy_tasks += change
-        self._busy_share = max(self._busy_tasks / self.count, self._ordered.busiest_pool if self._ordered else 0.0)
+        self._busy_share = max(
+            self._busy_tasks / self.count, 0.0 if self._ordered is None else self._ordered.busiest_pool
+        )
 
     @property
     def running(self) -> list[Job]:
@@ -122,10 +135,10 @@ class Runners:
             raise WorkerError("a task of the worker was cancelled: a handler must not cancel it after its own end")
 
     async def _run_jobs(self, runner: Runner) -> None:
-        queue, ordered, allowed = self._queue, self._ordered, self._allowed
+        jobs, ordered, allowed = self._jobs, self._ordered, self._allowed
         done = 0
         while not runner.replaced:
-            job = await self._next_job() if queue.empty() else queue.get_nowait()
+            job = jobs.popleft() if jobs else await self._next_job()
             if not allowed.is_set():
                 await allowed.wait()
             partition = job.partition
@@ -143,6 +156,7 @@ class Runners:
                 partition.end()
                 if ordered is not None:
                     ordered.ended(job)
+                    self._wake_one()  # a job may have waited for this process
             done += 1
             if not done % YIELD_AFTER:
                 await asyncio.sleep(0)
@@ -151,6 +165,9 @@ class Runners:
         """Wait for the next job. A task is busy except while it waits here."""
         self._count_time(-1)
         try:
-            return await self._queue.get()
+            while not self._jobs:
+                self._idle.append(idle := asyncio.get_running_loop().create_future())
+                await idle
+            return self._jobs.popleft()
         finally:
             self._count_time(+1)

@@ -14,7 +14,7 @@ def filled(topics, tasks, jobs=200):
     queue = queue_for(topics, tasks)
     for topic in topics:
         for number in range(jobs):
-            queue.put_nowait(SimpleNamespace(partition=SimpleNamespace(subscription=topic), number=number))
+            queue.append(SimpleNamespace(partition=SimpleNamespace(subscription=topic), number=number))
     return queue
 
 
@@ -25,7 +25,7 @@ def name(job):
 def test_lower_priorities_share_a_tenth_of_the_starts():
     queue, started = filled([Topic("bulk", -1), Topic("normal"), Topic("urgent", 5)], tasks=4), []
     for _ in range(100):
-        started.append(name(job := queue.get_nowait()))
+        started.append(name(job := queue.popleft()))
         queue.ended(job)
     assert started[:9] == ["urgent"] * 9
     assert Counter(started) == {"urgent": 90, "normal": 5, "bulk": 5}
@@ -34,7 +34,7 @@ def test_lower_priorities_share_a_tenth_of_the_starts():
 def test_slow_jobs_of_a_low_priority_get_a_tenth_of_the_tasks():
     queue, slow = filled([Topic("slow"), Topic("urgent", 1)], tasks=30), 0
     for _ in range(200):
-        if name(job := queue.get_nowait()) == "slow":
+        if name(job := queue.popleft()) == "slow":
             slow += 1
         else:
             queue.ended(job)
@@ -43,7 +43,7 @@ def test_slow_jobs_of_a_low_priority_get_a_tenth_of_the_tasks():
 
 def test_jobs_that_wait_for_a_process_occupy_no_task():
     queue = filled([Topic("images", processes=2), Topic("mails")], tasks=16, jobs=4)
-    jobs = [queue.get_nowait() for _ in range(queue.qsize())]
+    jobs = [queue.popleft() for _ in range(len(queue))]
     assert Counter(map(name, jobs)) == {"images": 2, "mails": 4}
     queue.ended(jobs[0])
-    assert [(name(job), job.number) for job in [queue.get_nowait() for _ in range(queue.qsize())]] == [("images", 2)]
+    assert [(name(job), job.number) for job in [queue.popleft() for _ in range(len(queue))]] == [("images", 2)]
