@@ -47,3 +47,8 @@ class CutOff(WorkerError):  # noqa: N818  # the state of the worker
 
 class UsageError(WorkerError):
     """The settings of the worker are wrong. No message was processed."""
+
+
+def first_of(error: BaseException) -> BaseException:
+    """The first error in nested groups of exceptions."""
+    return first_of(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error

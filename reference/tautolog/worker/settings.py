@@ -28,6 +28,7 @@ DEFAULTS: Mapping[str, Any] = {
     "auto_offset_reset": "earliest",
     "isolation_level": "read_committed",
     "metadata_max_age_ms": 10_000,  # the worker finds new partitions within this time
+    "max_batch_size": 16_384,  # of the producers
     "client_rack": None,  # older versions of aiokafka lack it, and the worker fetches without aiokafka
 }
 OWN = {"bootstrap_servers", "group_id", "enable_auto_commit"}
@@ -42,6 +43,7 @@ LEAST = {
     "fetch_max_wait_ms": 0,
     "fetch_min_bytes": 0,
     "heartbeat_interval_ms": 1,
+    "max_batch_size": 1,
     "max_partition_fetch_bytes": 0,
     "max_poll_records": 1,
     "metadata_max_age_ms": 0,
@@ -102,7 +104,7 @@ def _why_invalid(name: str, value: Any) -> str | None:
     if name == "auto_offset_reset" and value is None:
         return "write 'none' as a text"
     if name in LEAST and not (value is None and name in MAY_BE_NONE):
-        whole = name.endswith(("_bytes", "_records"))
+        whole = name.endswith(("_bytes", "_records", "_size"))
         if not isinstance(value, int if whole else int | float) or not LEAST[name] <= value <= HIGHEST:
             return f"it is a number from {LEAST[name]} to {HIGHEST}"
     if name == "partition_assignment_strategy" and not (isinstance(value, list | tuple) and value):

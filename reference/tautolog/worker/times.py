@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta
 
-from tautolog.worker.dead_letters import REDRIVEN_HEADER, TIMESTAMP_HEADER
+from tautolog.worker.dead_letters import PREFIX, REDRIVEN_HEADER, TIMESTAMP_HEADER
 from tautolog.worker.message import Message, names
 from tautolog.worker.steps import NotNow, Unfit
 from tautolog.worker.subscription import Subscription
@@ -21,6 +21,7 @@ log = logging.getLogger("tautolog.worker")
 
 DELIVER_AT = "tautolog.deliver_at"
 EXPIRES_AT = "tautolog.expires_at"
+SOURCE_HEADER = f"{PREFIX}topic"
 PLAUSIBLE_MS = range(10**11, 10**14)
 """From 1973 to 5138. A smaller number is a duration or in seconds, and a greater one is in microseconds."""
 LONGEST_DELAY_MS = 3653 * 86_400_000
@@ -77,7 +78,7 @@ def due_ms(message: Message, now: int) -> int | None:
         return None
     if due - now > LONGEST_DELAY_MS:
         raise ValueError(f"the header {DELIVER_AT} ({_printed(due)}) is more than ten years ahead")
-    expires = time_in(message, EXPIRES_AT)
+    expires = _expires_ms(message)
     if expires is not None and expires <= due:
         raise ValueError(f"expired: {EXPIRES_AT} ({_printed(expires)}) is not after {DELIVER_AT} ({_printed(due)})")
     return due
@@ -124,8 +125,19 @@ class Times:
         return None
 
 
+def _expires_ms(message: Message) -> int | None:
+    """A dead letter keeps the headers of its message, but a handler of the dead-letter topic must get it."""
+    expires = None
+    for name, value in message.headers:
+        if name == EXPIRES_AT:
+            expires = value or b""
+        elif name == SOURCE_HEADER and value != message.topic.encode():
+            return None
+    return None if expires is None else parse(EXPIRES_AT, expires)
+
+
 def _check_age(message: Message, expires_after: float | None, due: int | None, now: int) -> None:
-    expires = time_in(message, EXPIRES_AT)
+    expires = _expires_ms(message)
     if expires is not None and expires <= now:
         raise ValueError(f"expired: {EXPIRES_AT} is {_printed(expires)}")
     if expires_after is None:

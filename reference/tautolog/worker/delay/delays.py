@@ -19,7 +19,7 @@ from tautolog.worker.counters import Counters
 from tautolog.worker.delay import envelope, topics
 from tautolog.worker.delay.intake import Intake
 from tautolog.worker.delay.mover import Mover
-from tautolog.worker.errors import CutOff, WorkerError
+from tautolog.worker.errors import CutOff, WorkerError, first_of
 from tautolog.worker.message import Message
 from tautolog.worker.options import Options
 from tautolog.worker.steps import Proceed
@@ -109,7 +109,12 @@ class Delays:
                 )
         try:
             if self._all:
-                await self._run_all([self._trim_due(), *(mover.run() for mover in self._movers.values())])
+                await self._run_all(
+                    [
+                        self._trim_due(),
+                        *(routine for mover in self._movers.values() for routine in (mover.run(), mover.watch())),
+                    ]
+                )
         finally:
             self._movers.clear()
             self._due.clear()
@@ -120,7 +125,7 @@ class Delays:
                 for routine in routines:
                     tasks.create_task(routine)
         except* WorkerError as group:
-            error = group.exceptions[0]
+            error = first_of(group)
             assert isinstance(error, WorkerError)
             self._leave(error)
 

@@ -19,6 +19,7 @@ from aiokafka import AIOKafkaProducer, TopicPartition
 from aiokafka.errors import KafkaError
 
 from tautolog.client.protocol import EARLIEST
+from tautolog.client.watchdog import Watchdog
 from tautolog.worker import kafka, times
 from tautolog.worker.cluster import Cluster, Topic
 from tautolog.worker.counters import Counters
@@ -35,7 +36,7 @@ from tautolog.worker.delay.levels import (
 )
 from tautolog.worker.delay.schedule import LEVELS, POSITIONS, TICK_MS, is_due, kept_ticks, next_wait
 from tautolog.worker.delay.writing import Records, write
-from tautolog.worker.errors import WorkerError
+from tautolog.worker.errors import CutOff, WorkerError, first_of
 from tautolog.worker.fetching import Fetcher, Reactions
 from tautolog.worker.message import Message
 from tautolog.worker.refusals import DENIED, AnswerError, describe
@@ -46,6 +47,7 @@ MOST_MESSAGES, MOST_BYTES = 10_000, 8 * 2**20
 MOST_UNSAVED = 50_000
 """The positions are saved without a hop when the tails have passed this many offsets, so that the next mover counts few again."""
 RETRY_SECONDS = 0.5
+SILENCE_SECONDS = 90.0
 SAVED, BEGUN = b"positions", b"begin"
 """The keys of the records in the partition `POSITIONS`."""
 
@@ -88,6 +90,7 @@ class Mover:
         self._outdated = False
         self._finished: dict[TopicPartition, int] = {}  # the offsets below which no mover reads again
         self._saved_tails = 0
+        self._levels: list[Level] = []
 
     async def run(self) -> None:
         """Move messages until this is cancelled. Raises `WorkerError` if a permission is missing."""
@@ -98,17 +101,28 @@ class Mover:
             try:
                 await self._move_with(producer)
             except* DENIED as group:
-                why = describe(group.exceptions[0])
+                why = describe(first_of(group))
                 raise WorkerError(f"the messages in {self._names.wait} cannot be moved: {why}") from None
             except* FAILED as group:
                 failures = failures + 1 if finished is self._finished else 1
                 if failures > 1:  # one failure is usual: an election, or a transactional id that has expired
                     self._cluster.warn(
-                        f"the messages in {self._names.wait} cannot be moved yet: {describe(group.exceptions[0])}"
+                        f"the messages in {self._names.wait} cannot be moved yet: {describe(first_of(group))}"
                     )
             finally:
                 await kafka.close(producer.stop)
             await asyncio.sleep(RETRY_SECONDS)
+
+    async def watch(self) -> None:
+        """Raise `CutOff` if a level cannot be read for long. The group then chooses another mover, which may reach its leader."""
+        watchdog: Watchdog[Level | None] = Watchdog(SILENCE_SECONDS)
+        while True:
+            await asyncio.sleep(SILENCE_SECONDS / 10)
+            answers: dict[Level | None, int] = {level: level.tail.answers for level in self._levels} or {None: 0}
+            if watchdog.silent(asyncio.get_running_loop().time(), answers):
+                raise CutOff(
+                    f"{self._names.wait} could not be read for {SILENCE_SECONDS:g} s: this worker leaves the group"
+                )
 
     async def _move_with(self, producer: AIOKafkaProducer) -> None:
         self._outdated = False
@@ -119,7 +133,9 @@ class Mover:
         for number, end in self._ends.items():
             head = min(positions.get(number, Position()).head, end)
             positions[number] = Position(head, head)
-        levels = [Level(TopicPartition(self._names.wait, n), topic, positions.get(n, Position())) for n in LEVELS]
+        levels = self._levels = [
+            Level(TopicPartition(self._names.wait, n), topic, positions.get(n, Position())) for n in LEVELS
+        ]
         self._saved_tails = sum(position.tail for position in positions.values())
         async with asyncio.TaskGroup() as tasks:
             routines = (follow_tails(self._cluster, self._tails, levels, self._changed.set), self._trim())

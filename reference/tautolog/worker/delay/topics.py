@@ -101,6 +101,7 @@ async def _create(names: Names, cluster: Cluster, admin: kafka.Admin) -> None:
     size = int((await _configs(cluster, names.source) or {}).get(SIZE, DEFAULT_BYTES)) if source else DEFAULT_BYTES
     size = min(size + ENVELOPE_BYTES, kafka.MAX_REQUEST_BYTES)
     configs = {**NEEDED, SIZE: str(size), "segment.bytes": str(max(SEGMENT_BYTES, size))}
+    configs["message.timestamp.type"] = "LogAppendTime"  # a broker refuses the time of a clock that is far ahead
     for kind, name, count in (
         ("wait", names.wait, LEVELS.stop),
         ("due", names.due, len(source.leaders) if source else 1),

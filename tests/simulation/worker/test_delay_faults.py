@@ -1,0 +1,82 @@
+"""Delayed messages are never early, never lost, and have one effect, while brokers, workers, Redis and clocks fail."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+import pytest
+
+from support.delays import YEAR, Shop
+from tautolog.sim.programs.injector import DEFAULT
+from tautolog.testing import simulated
+from tautolog.worker.delay import topics
+
+GUARANTEES = ["transactional", "inbox", "lease", "at-least-once"]
+CLOCKS = (*DEFAULT, "clock-forward", "clock-back", "clock-forward", "clock-back")
+ORDERS, LATER = 40, 3
+SET_BACK_SECONDS = 8 * 3000
+"""The most that the faults of one seed set a clock back."""
+
+
+async def play(world, *, clocks):
+    seed = world._world.choices.seed
+    draw = random.Random(seed)
+    pytest.MonkeyPatch().setattr(topics, "TRIM_SECONDS", 3)  # each run has a process of its own
+    shop = await Shop.create(world, GUARANTEES[seed % 4], brokers=3, batch=draw.choice([None, 5]))
+    shop.start(2)
+    await shop.send([YEAR] * LATER, ORDERS)
+    delays = [
+        draw.choice([None, -1, draw.uniform(0, 2), draw.uniform(0, 20), draw.uniform(0, 20)]) for _ in range(ORDERS)
+    ]
+    for part in range(4):
+        await shop.send(delays[part * 10 : part * 10 + 10], part * 10, key=b"%d" % part, pause=0.4)
+    await world.healed()
+    if clocks:
+        await asyncio.sleep(20)
+        for host in shop.hosts:
+            host.set_clock(SET_BACK_SECONDS)
+
+    async def done():
+        return set(await shop.effects())
+
+    assert await shop.until(done, set(range(ORDERS)), 240) == set(range(ORDERS)), "never lost"
+    await asyncio.sleep(12)  # an effect may still come twice
+    assert min(run.late for run in shop.runs) >= -0.001, "never early"
+    waiting = await shop.until(shop.waiting, LATER, 60 if shop.guarantee == "transactional" else 1)
+    if shop.guarantee in {"transactional", "inbox"}:
+        assert sorted(await shop.effects()) == list(range(ORDERS)), "once"
+    assert waiting == LATER if shop.guarantee == "transactional" else await shop.until(shop.waiting, LATER, 30) >= LATER
+
+
+@pytest.mark.slow
+@simulated(seeds=1, faults=CLOCKS, fault_seconds=20, most_faults=4)
+async def test_guarantees_hold(world):
+    await play(world, clocks=True)
+
+
+@pytest.mark.nightly
+@simulated(seeds=200, faults=CLOCKS)
+async def test_guarantees_hold_for_many_seeds_with_clocks_that_jump(world):
+    await play(world, clocks=True)
+
+
+@pytest.mark.nightly
+@simulated(seeds=200)
+async def test_guarantees_hold_for_many_seeds_without_help_from_a_clock(world):
+    await play(world, clocks=False)
+
+
+@pytest.mark.nightly
+@simulated(seeds=4, faults=())
+async def test_mover_that_was_paused_moves_nothing_again(world):
+    shop = await Shop.create(world)
+    shop.start()
+    await shop.send([12] * 5)
+    assert await shop.until(shop.waiting, 5) == 5
+    shop.hosts[0].pause()
+    shop.start()
+    assert await world.until(lambda: len(shop.runs) == 5)
+    shop.hosts[0].resume()
+    await asyncio.sleep(40)
+    assert await shop.effects() == list(range(5))
