@@ -9,13 +9,14 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from types import NoneType
 from typing import TYPE_CHECKING, Any, get_args, get_origin
 
 from tautolog.extras import how_to_install
 from tautolog.worker.dead_letters import reason
 from tautolog.worker.errors import Reject, Retry, UsageError
+from tautolog.worker.hangs import HANG_SECONDS
 from tautolog.worker.hints import UNIONS, name_of, type_of_values
 from tautolog.worker.message import Message
 from tautolog.worker.schema_registry import SchemaRegistry
@@ -47,6 +48,7 @@ class Decoding:
     def __init__(self, subscription: Subscription, kind: Any) -> None:
         self._topic = subscription.topic
         self._kind = kind
+        self._seconds = min(subscription.timeout or HANG_SECONDS, HANG_SECONDS)
         choices = get_args(kind) if get_origin(kind) in UNIONS else (kind,)
         others = [one for one in choices if one is not NoneType]
         self._optional = kind is Any or len(others) < len(choices)
@@ -83,8 +85,18 @@ class Decoding:
                 return validator.from_json(decoded.json)
             found = decoded.value
         elif inspect.isawaitable(found := decode(value)):
-            found = await found
+            found = await self._in_time(found)
         return found if validator is None else validator.from_python(found)
+
+    async def _in_time(self, decoding: Awaitable[object]) -> object:
+        """Wait for an async decoder. Neither the timeout of the handler nor `/health` would notice that it hangs."""
+        try:
+            async with asyncio.timeout(self._seconds) as limit:
+                return await decoding
+        except TimeoutError:
+            if limit.expired():
+                raise Retry(f"decode= did not end within {self._seconds:g} s") from None
+            raise
 
     def _tombstone(self) -> object:
         if self._optional:

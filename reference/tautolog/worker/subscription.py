@@ -75,7 +75,8 @@ class Subscription:
         is_function = self.decode is not None and not isinstance(self.decode, SchemaRegistry)
         if is_function and (problem := _problem(self.decode, "the bytes of a value")):
             raise UsageError(f"decode= of topic {self.topic} {problem}")
-        if self.timeout is not None and not (isinstance(self.timeout, int | float) and self.timeout > 0):
+        timeout: object = self.timeout  # not every caller checks types
+        if timeout is not None and not (isinstance(timeout, int | float) and timeout > 0):
             raise UsageError(f"timeout= of topic {self.topic} is a number of seconds above 0, or a timedelta")
 
 

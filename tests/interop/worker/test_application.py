@@ -78,6 +78,21 @@ def test_thread_that_never_ends_is_a_dead_letter_after_a_restart(broker, tmp_pat
     assert dict(letter.headers)["__dlq.errors.message"].startswith(b"TimeoutError")
 
 
+def test_decoder_that_hangs_is_called_again():
+    worker, answers, got = Worker("shop"), [asyncio.Event().wait, lambda: asyncio.sleep(0, 7)], []
+    worker.on("orders", decode=lambda _: answers.pop(0)(), timeout=0.01, retries=0)(collect(got))
+    with TestClient(worker) as client:
+        client.send("orders", 1)
+    assert got == [7]
+
+
+def collect(got):
+    async def process(message):
+        got.append(message.data)
+
+    return process
+
+
 @dataclasses.dataclass
 class Order:
     id: Decimal

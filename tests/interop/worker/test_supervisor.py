@@ -110,6 +110,37 @@ def test_backlog_starts_a_second_worker(supervised, broker):
     assert b"2 workers instead of 1" in shop.process.stderr.read()
 
 
+LIFESPAN = """
+import os
+from tautolog.worker import Worker
+def lifespan(worker):
+    try:
+        os.mkdir("failed")
+    except FileExistsError:
+        yield
+        os.mkdir(f"ended-{os.getpid()}")
+    else:
+        raise OSError("no database")
+worker = Worker("GROUP", lifespan=lifespan)
+worker.on("GROUP")(print)
+"""
+
+
+@pytest.mark.nightly
+@pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="it looks for child processes in /proc")
+def test_each_process_has_a_lifespan_and_starts_again_after_its_failure(supervised, tmp_path, monkeypatch):
+    monkeypatch.setitem(globals(), "APP", LIFESPAN)
+    shop = supervised()
+    assert b" is ready" in shop.process.stdout.readline()
+    children = shop.children()
+    shop.process.terminate()
+    _, errors = shop.process.communicate(timeout=TIMEOUT_S)
+    assert sorted(path.name for path in tmp_path.glob("ended-*")) == sorted(f"ended-{pid}" for pid in children)
+    assert (len(children), shop.process.returncode) == (2, 0)
+    assert b"the lifespan failed at its start: OSError: no database" in errors
+    assert b"ended with exit code 1" in errors
+
+
 @pytest.mark.slow
 def test_metrics_health_and_status(supervised, tmp_path):
     shop = supervised("--metrics", "127.0.0.1:0", "--log-level", "info")

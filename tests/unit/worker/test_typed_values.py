@@ -233,7 +233,7 @@ def test_id_sees_the_data_and_each_run_gets_it_anew(annotation):
     worker, got = Worker("shop"), []
 
     def handle(order):
-        got.append(order.data.pop("id"))
+        got.append((order.offset, order.data.pop("id")))
         if order.attempt == 1:
             raise OSError
 
@@ -241,7 +241,7 @@ def test_id_sees_the_data_and_each_run_gets_it_anew(annotation):
     worker.on("orders", id=lambda order: order.data["id"])(handle)
     with TestClient(worker) as client:
         client.send_batch("orders", [{"id": 7}, {"id": 7}], key="k")
-    assert got == [7, 7]
+    assert got == [(0, 7), (0, 7)]
 
 
 def test_encoder_writes_json_or_says_why_not():
