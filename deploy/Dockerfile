@@ -7,7 +7,7 @@ COPY files files
 COPY reference reference
 COPY spec spec
 RUN python -m venv /opt/tautolog \
-    && /opt/tautolog/bin/pip install --no-cache-dir --constraint requirements.lock ".[fast,codecs,regex,oauth,schemas]"
+    && /opt/tautolog/bin/pip install --no-cache-dir --constraint requirements.lock ".[fast,codecs,regex,oauth,schemas,remote]"
 
 FROM python:3.13-slim
 # The user id and the folders are those of the image apache/kafka, so the mounts of its compose files still fit.

@@ -31,10 +31,12 @@ jobs:
           java-version: "17"
       - run: sudo apt-get update -qq && sudo apt-get install -y -qq redis-server kcat postgresql pgbouncer
       - uses: mamba-org/setup-micromamba@v2
-      - name: Install Valkey, because its tests are skipped without it
+      - name: Install Valkey and SeaweedFS, because their tests are skipped without them
         run: |
           micromamba create --quiet --yes --prefix "$RUNNER_TEMP/valkey" --override-channels --channel conda-forge valkey-server
           sudo ln -s "$RUNNER_TEMP/valkey/bin/valkey-server" /usr/local/bin/
+          micromamba create --quiet --yes --prefix "$RUNNER_TEMP/seaweedfs" --override-channels --channel conda-forge seaweedfs
+          sudo ln -s "$RUNNER_TEMP/seaweedfs/bin/weed" /usr/local/bin/
       - name: Allow user namespaces, because the tests with small disks and several hosts are skipped without them
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: make nightly-${{ matrix.part }}

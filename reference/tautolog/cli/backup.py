@@ -9,6 +9,7 @@ import shutil
 import sys
 import tempfile
 from contextlib import suppress
+from functools import partial
 from typing import IO
 
 import click
@@ -43,20 +44,47 @@ def backup(topic: str, file: str, *, cluster: Cluster) -> None:
     printing.line(f"saved {printing.count(count, 'record')} of topic {topic}", err=file == "-")
 
 
+def _file_or_topic(context: click.Context, parameter: click.Parameter, value: str) -> IO[bytes] | str:
+    if context.params.get("remote_storage") is not None:
+        return value
+    file: IO[bytes] = option_types.File("rb").convert(value, parameter, context)
+    return file
+
+
 @click.command()
-@click.argument("file", type=option_types.File("rb"))
+@click.argument("file", callback=_file_or_topic, shell_complete=click.File().shell_complete)
+@click.option(
+    "--remote-storage",
+    metavar="URL",
+    is_eager=True,
+    help="Restore from the object store of another cluster. FILE is then the name of a topic.",
+)
+@click.option(
+    "--source",
+    metavar="CLUSTER[/ID]",
+    help="With --remote-storage: which one, if the store has several topics with this name.",
+)
+@click.option(
+    "--offsets",
+    metavar="PARTITION:START:END",
+    multiple=True,
+    help="With --remote-storage: restore only these offsets of a partition. START or END may be empty. Repeatable.",
+)
 @click.option("--topic", metavar="NAME", help="Name of the new topic.  [default: as in the backup]")
 @click.option(
     "--replication-factor", type=click.IntRange(1), help="Replicas of each partition.  [default: as in the backup]"
 )
 @click.option("--config", "configs", metavar="NAME=VALUE", multiple=True, help="Set a topic config. Repeatable.")
 @click.option("--delete-config", "dropped", metavar="NAME", multiple=True, help="Leave out a saved config. Repeatable.")
-@click.option("--check", is_flag=True, help="Only check that the file is complete. This needs no cluster.")
+@click.option("--check", is_flag=True, help="Only check that the file or the store is complete. This needs no cluster.")
 @cluster_options
 def restore(
-    file: IO[bytes],
+    file: IO[bytes] | str,
     *,
     cluster: Cluster,
+    remote_storage: str | None,
+    source: str | None,
+    offsets: tuple[str, ...],
     topic: str | None,
     replication_factor: int | None,
     configs: tuple[str, ...],
@@ -66,10 +94,25 @@ def restore(
     """Create a topic from the backup in FILE. `-` is standard input.
 
     Each record keeps its partition and its order. The offsets begin at 0.
+
+    With --remote-storage, the topic gets its old offsets, up to its last uploaded segment. Its objects are copied into the store of
+    the new cluster. After an interruption, run the command again to continue.
     """
-    name, changes = getattr(file, "name", "<stdin>"), pairs(configs, "--config")
+    name, changes = file if isinstance(file, str) else getattr(file, "name", "<stdin>"), pairs(configs, "--config")
     if check and (topic or replication_factor or configs or dropped):
         raise Usage("--check creates no topic: leave out the options for the new topic")
+    configs_from = partial(_configs, name, changes, dropped)
+    if isinstance(file, str):
+        from tautolog.cli import remote_restore
+
+        assert remote_storage is not None
+        options = remote_restore.Options(
+            remote_storage, file, source, offsets, check, topic, replication_factor, configs_from
+        )
+        remote_restore.restore(cluster, options)
+        return
+    if source or offsets:
+        raise Usage("--source and --offsets need --remote-storage")
     if not file.seekable():  # the file is read twice
         copy = click.get_current_context().with_resource(tempfile.TemporaryFile())  # noqa: SIM115  # click closes it
         try:
@@ -90,16 +133,23 @@ def restore(
             f"{name} is complete: topic {saved.topic}, {printing.count(saved.partitions, 'partition')}, {records}"
         )
         return
-    for key in dropped:
-        if key not in saved.configs:
-            known = f"only these configs: {', '.join(sorted(saved.configs))}" if saved.configs else "no configs"
-            raise Usage(f"--delete-config {key}: {name} has {known}")
-    kept = {key: value for key, value in saved.configs.items() if key not in dropped}
     wanted = Header(
-        topic or saved.topic, saved.partitions, replication_factor or saved.replication_factor, kept | changes
+        topic or saved.topic,
+        saved.partitions,
+        replication_factor or saved.replication_factor,
+        configs_from(dict(saved.configs)),
     )
     expires = backups.restore(cluster, file, name, content, wanted)
     printing.line(f"restored {records} to topic {wanted.topic}")
     if expires:
         advice = "to keep them, restore with --config retention.ms=-1"
         printing.problem(f"the cluster will delete the records that are older than retention.ms; {advice}")
+
+
+def _configs(name: str, changes: dict[str, str], dropped: tuple[str, ...], saved: dict[str, str]) -> dict[str, str]:
+    """Return the configs of the new topic."""
+    for key in dropped:
+        if key not in saved:
+            known = f"only these configs: {', '.join(sorted(saved))}" if saved else "no configs"
+            raise Usage(f"--delete-config {key}: {name} has {known}")
+    return {key: value for key, value in saved.items() if key not in dropped} | changes

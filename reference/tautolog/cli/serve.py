@@ -91,7 +91,7 @@ def serve(
     from tautolog.cli.environment import read_environment
     from tautolog.core.configs.broker import BrokerConfig
     from tautolog.core.ports import StorageError, SyncFailed
-    from tautolog.core.remote.port import URL
+    from tautolog.core.store_calls import URL
     from tautolog.net.node import Fsync
     from tautolog.net.options import combine, read_listeners
     from tautolog.net.run import run

@@ -79,10 +79,11 @@ def list_(*, cluster: Cluster, internal: bool, as_json: bool) -> None:
 def describe(names: tuple[str, ...], *, cluster: Cluster, with_configs: bool, as_json: bool) -> None:
     """Show the leader, replicas and offsets of each partition.
 
-    With --configs, show the configs of the topic instead.
+    A topic with remote storage also has the bytes on the disk of the leader, and those in the object store. With --configs, show the configs of the topic instead.
     """
     with cluster.admin() as admin:
         documents = [topics.describe_topic(admin, cluster, name) for name in names]
+    topics.add_sizes(cluster, documents)
     if as_json:
         printing.show_json(documents)
         return
@@ -93,7 +94,8 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, with_configs: bool, as
             printing.show(("topic", "config", "value", "source"), rows)
             continue
         own = [f"{config}={e['value']}" for config, e in configs.items() if e["source"] == "DYNAMIC_TOPIC_CONFIG"]
-        keys = ("partition", "leader", "leader_epoch", "replicas", "isr", "eligible", "start", "end")
+        keys = ["partition", "leader", "leader_epoch", "replicas", "isr", "eligible", "start", "end"]
+        keys += topics.SIZES if topics.is_tiered(document) else ()
         lines = [(name, *(partition[key] for key in keys)) for partition in document["partitions"]]
         title = f"{name}  id {document['id']}  {' '.join(own) or 'no topic configs'}"
         printing.show(("topic", *(key.replace("_", " ") for key in keys)), lines, title=title)

@@ -16,6 +16,7 @@ import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple, TypeAlias
 
+URL: Final = "remote.storage.url"
 MOST_OBJECT_BYTES: Final = 5 * 10**9
 """One request of S3 stores 5 GB. There are no multipart uploads, because their parts stay in the bucket after a crash, unseen."""
 MOST_KEYS: Final = 1000

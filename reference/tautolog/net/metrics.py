@@ -187,6 +187,30 @@ class Metrics:
         ):
             rows = [(operation, getattr(counts, field)) for operation, counts in store.outages.counts.items()]
             yield Family(f"tautolog_remote_storage_{name}_total", text, ["operation"], rows)
+        tiering, led = self._broker.tiering, [one for one in self._broker.replicas.partitions.values() if one.leads]
+        yield _single(
+            "tautolog_remote_copy_lag_bytes",
+            "Bytes of complete segments that wait for their upload.",
+            tiering.lag_bytes(),
+        )
+        yield _single(
+            "tautolog_remote_removed_objects_total",
+            "Objects that were removed from the store.",
+            tiering.removed_objects,
+        )
+        reads = self._broker.replicas.remote_reads
+        yield _single(
+            "tautolog_remote_fetch_bytes_total", "Bytes of remote records that were read for clients.", reads.sent_bytes
+        )
+        yield _single("tautolog_remote_cache_bytes", "Bytes in the cache of the remote reads.", reads.cache.size)
+        yield _single("tautolog_remote_queued_reads", "Remote reads that wait for their turn.", reads.cache.queued)
+        yield _single(
+            "tautolog_remote_damage_found_total", "Missing or damaged objects that reads have met.", reads.damage.found
+        )
+        sizes = [(one.topic, one.index, one.remote.size_bytes) for one in led if one.remote.start_offset >= 0]
+        yield Family(
+            "tautolog_remote_size_bytes", "Bytes of a led partition in the object store.", ["topic", "partition"], sizes
+        )
 
     def _controller(self) -> Iterator[Family]:
         """Only the active controller reports the numbers of the cluster. So the sum over all nodes is right."""

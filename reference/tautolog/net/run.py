@@ -28,9 +28,9 @@ from tautolog.core.node import CONTROLLERS, Address
 from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.core.quorum.discovery import Discovery, Found
 from tautolog.core.quorum.records import Voter, VoterEndpoint
-from tautolog.core.remote.port import URL
 from tautolog.core.security.audit import AUDIT
 from tautolog.core.services import CLIENTS
+from tautolog.core.store_calls import URL
 from tautolog.net import allocator, collector
 from tautolog.net.addresses import WILDCARDS, join, read_voters, write_listeners, write_voters
 from tautolog.net.calls import Secured

@@ -130,7 +130,7 @@ class ServerProcess(Process):
             return StorageError(str(refusal))
         self.node = self._make(self.disk, self)
         endpoints = [self.adapt(self.node, endpoint(name, port), self.report) for name, port in self.listeners.items()]
-        store = self._store and SimBackend(self._store, self.loop)
+        store = None if self._store is None else SimBackend(self._store, self.loop)
         server = Server(
             self.node, self.disk, endpoints, fsync=self.fsync, now=self.instant, say=self.report, object_store=store
         )

@@ -2,12 +2,14 @@
 
 import json
 import math
+import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from support import s3_server
 from support.served import TIMEOUT_S
 
 ROOT = Path(__file__).parents[3]
@@ -83,7 +85,20 @@ def test_limits_prints_a_table_for_each_part():
     assert done.stdout.count("\n|---|") == 4
 
 
+@pytest.mark.nightly
+@pytest.mark.skipif(s3_server.find() is None, reason=s3_server.MISSING)
+def test_tiered_storage_reaches_a_verdict_for_each_goal():
+    done = run("benchmarks.tiered", "--scale", "0.05", "--rounds", "1")
+    assert done.returncode in {0, 1}
+    assert "Traceback" not in done.stderr
+    assert len(re.findall(r"\| (met|MISSED) \|", done.stdout)) == 5
+
+
 def test_no_benchmark_lacks_a_smoke_test():
     programs = [path for path in ROOT.glob("benchmarks/*.py") if '__name__ == "__main__"' in path.read_text("utf-8")]
     names = {f"benchmarks.{path.stem}".removesuffix(".__main__") for path in programs}
-    assert names - {"benchmarks.publish"} == {*TABLES, *GATES}  # it measures nothing, and has unit tests
+    assert names - {"benchmarks.publish"} == {
+        *TABLES,
+        *GATES,
+        "benchmarks.tiered",
+    }  # it measures nothing, and has unit tests

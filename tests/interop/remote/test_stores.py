@@ -11,6 +11,7 @@ import pytest
 from support.command import command
 from support.s3_server import KEY, SECRET
 from support.scripted_s3 import ScriptedS3, error
+from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.store_calls import Delete, Get, ListFolders, ListObjects, NotFound, Put
 from tautolog.local.process import StartError
 from tautolog.net.directory import Refused
@@ -190,6 +191,15 @@ def test_wrong_address_is_refused_without_being_repeated(tmp_path, address, text
     code, said = command("serve", "--data", tmp_path / "data", "--listen", "127.0.0.1:0", "--remote-storage", address)
     assert (code, text in said, SECRET in said) == (64, True, False), said
     assert not any(tmp_path.iterdir())
+
+
+def test_switch_of_kafka_must_agree_with_the_address():
+    cases = [
+        {"remote.log.storage.system.enable": on, "remote.storage.url": url}
+        for on in ("true", "false")
+        for url in (S3, "")
+    ]
+    assert [BrokerConfig.check(settings) is None for settings in cases] == [True, False, False, True]
 
 
 @pytest.mark.slow

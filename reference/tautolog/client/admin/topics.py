@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from tautolog.client import positions
 from tautolog.client.cluster import Cluster, error_in, with_retries
 from tautolog.client.errors import Failed, InvalidInput
+from tautolog.client.link import connect
+from tautolog.client.reading.partitions import remote_sizes, sizes
 from tautolog.core.errors import ErrorCode
 
 if TYPE_CHECKING:
     from kafka import KafkaAdminClient
+
+SIZES: Final = ("local_bytes", "remote_bytes")
 
 
 def describe_topic(admin: KafkaAdminClient, cluster: Cluster, name: str) -> dict[str, Any]:
@@ -55,6 +59,27 @@ def describe_topic(admin: KafkaAdminClient, cluster: Cluster, name: str) -> dict
             config: {"value": entry["value"], "source": entry["config_source"]} for config, entry in configs.items()
         },
     }
+
+
+def is_tiered(document: dict[str, Any]) -> bool:
+    """Whether the topic in a result of `describe_topic` has remote storage."""
+    return bool(document["configs"].get("remote.storage.enable", {}).get("value") == "true")
+
+
+def add_sizes(cluster: Cluster, documents: Iterable[dict[str, Any]]) -> None:
+    """Add `SIZES` to the partitions of the tiered topics among these results of `describe_topic`. An unknown size is None."""
+    rows = [(one["topic"], row) for one in documents if is_tiered(one) for row in one["partitions"]]
+    if not rows:
+        return
+    with connect(cluster) as link:
+        running = [broker.node_id for broker in link.metadata([]).brokers]
+        local, remote = (
+            sizes(link, {row["leader"] for _, row in rows}.intersection(running)),
+            remote_sizes(link, running),
+        )
+    for topic, row in rows:
+        row["local_bytes"] = local.get(row["leader"], {}).get((topic, row["partition"]))
+        row["remote_bytes"] = remote.get((topic, row["partition"]))
 
 
 def _eligible(admin: KafkaAdminClient, name: str) -> dict[int, list[int]]:

@@ -111,7 +111,7 @@ class Reader:
             link, {topic_partition: leaders[topic_partition] for topic_partition, end in ends.items() if end}, EARLIEST
         )
         sizes = partitions.sizes(link, up)
-        by_topic = _partitions(view, starts, ends, writing, sizes)
+        by_topic = _partitions(view, starts, ends, writing, sizes, partitions.remote_sizes(link, up))
         documents = {group.name: group.document(ends) for group in found}
         for name, document in documents.items():
             for row in document["partitions"]:
@@ -179,6 +179,7 @@ def _partitions(
     ends: dict[TopicPartition, int],
     rates: dict[TopicPartition, float],
     sizes: dict[int, dict[TopicPartition, int]],
+    remote_sizes: dict[TopicPartition, int],
 ) -> dict[str, list[Row]]:
     by_topic: dict[str, list[Row]] = {}
     for partition in view.partitions:
@@ -195,6 +196,7 @@ def _partitions(
                 "end": end,
                 "records": None if start is None or end is None else max(0, end - start),
                 "bytes": sizes.get(partition.leader, {}).get(topic_partition),
+                "remote_bytes": remote_sizes.get(topic_partition),
                 "rate": rates.get(topic_partition),
             }
         )
@@ -208,7 +210,7 @@ def _topic(name: str, rows: list[Row]) -> Row:
         "replicas": len(rows[0]["replicas"]),
         "offline": sum(row["leader"] < 0 for row in rows),
         "unhealthy": sum(not row["healthy"] for row in rows),
-        **{field: total(row[field] for row in rows) for field in ("records", "bytes", "rate")},
+        **{field: total(row[field] for row in rows) for field in ("records", "bytes", "remote_bytes", "rate")},
     }
 
 

@@ -7,15 +7,18 @@ from typing import Any, Final
 
 import attrs
 
+from tautolog.client.admin.configs import BROKER, DESCRIBE_CONFIGS
 from tautolog.client.link import Link, Unanswered, Unsupported
 from tautolog.client.protocol import LATEST, LIST_OFFSETS, Api
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages import api_keys
 from tautolog.core.messages import describe_quorum as quorum
 from tautolog.core.messages.describe_cluster import DescribeClusterRequest
+from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.core.messages.describe_log_dirs import DescribeLogDirsRequest
 from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.core.messages.metadata import MetadataResponse
+from tautolog.core.remote import sizes as remote
 from tautolog.core.topic_partition import TopicPartition
 
 DESCRIBE_LOG_DIRS: Final = Api(api_keys.DESCRIBE_LOG_DIRS, 1, 4)
@@ -148,6 +151,15 @@ def sizes(link: Link, nodes: Iterable[int]) -> dict[int, dict[TopicPartition, in
                 if not part.is_future_key
             }
     return found
+
+
+def remote_sizes(link: Link, nodes: Iterable[int]) -> dict[TopicPartition, int]:
+    """The bytes in the object store of each tiered partition, from the first of these brokers that answers."""
+    for node_id in nodes:
+        resource = DescribeConfigsResource(BROKER, str(node_id), [remote.CONFIG])
+        if answer := link.maybe(node_id, DESCRIBE_CONFIGS, DescribeConfigsRequest([resource])):
+            return remote.read((one.name, one.value) for result in answer.results for one in result.configs)
+    return {}
 
 
 def in_requests(partitions: Iterable[TopicPartition]) -> list[dict[str, list[int]]]:

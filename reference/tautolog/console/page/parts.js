@@ -66,7 +66,7 @@ function compare(a, b) {
   return [a, b].every((value) => value == null || typeof value === "number") ? (a ?? -1) - (b ?? -1) : collator.compare(a ?? "", b ?? "");
 }
 
-/** A table that sorts, filters and has pages. So it draws few rows, however many there are. */
+/** A table that sorts, filters and has pages. So it draws few rows, however many there are. An `optional` column needs a value. */
 export function table(title, columns, read, { order = null, size = PAGE, empty = "There are none.", filtered = true } = {}) {
   let [all, page, sign] = [[], 0, -1];
   const [body, total, nothing, range] = [h("tbody"), h("span.dim"), h("p.empty"), h("span")];
@@ -85,7 +85,9 @@ export function table(title, columns, read, { order = null, size = PAGE, empty =
     page = Math.max(0, Math.min(page, Math.ceil(rows.length / size) - 1));
     const [first, end] = [page * size, Math.min(rows.length, (page + 1) * size)];
     const focused = body.contains(document.activeElement) && document.activeElement.href;
-    patch(body, rows.slice(first, end).map((row) => h("tr", columns.map((one) => cell(one, row)))));
+    const shown = columns.filter((one) => !one.optional || all.some((row) => row[one.field] != null));
+    heads.forEach((head, index) => { head.hidden = !shown.includes(columns[index]); });
+    patch(body, rows.slice(first, end).map((row) => h("tr", shown.map((one) => cell(one, row)))));
     if (focused && document.activeElement.href !== focused) [...body.querySelectorAll("a")].find((a) => a.href === focused)?.focus({ preventScroll: true });
     heads.forEach((head, index) => { head.ariaSort = !order || columns[index].field !== order ? null : sign > 0 ? "ascending" : "descending"; });
     total.textContent = number(all.length);

@@ -20,6 +20,7 @@ const TOPIC = text("Topic", "topic", (name) => link("topic", { name }));
 const GROUP = text("Group", "group", (name) => link("group", { name }));
 const STATE = text("State", "state", state);
 const [RECORDS, SIZE, RATE, LAG] = [amount("Records", "records"), amount("Size", "bytes", bytes), amount("Records/s", "rate"), amount("Lag", "lag")];
+const REMOTE = { ...amount("Remote size", "remote_bytes", bytes), optional: true };
 const [RATES, LAGS] = ["accent", "warn"].map((tone) => text("Trend", "trend", (values) => trend(values, tone)));
 const GROUPS = [GROUP, STATE, text("Type", "type"), text("Topics", "topics", (names) => names.join(", ")), amount("Members", "members"), RATE, LAG, LAGS];
 const NO_TOPICS = "There are no topics, or the console may not see them.";
@@ -91,7 +92,7 @@ function quorum() {
 }
 
 function topics(_query, { write }) {
-  const columns = [TOPIC, STATE, amount("Partitions", "partitions"), amount("Replicas", "replicas"), RECORDS, SIZE, RATE, RATES];
+  const columns = [TOPIC, STATE, amount("Partitions", "partitions"), amount("Replicas", "replicas"), RECORDS, SIZE, REMOTE, RATE, RATES];
   const read = (r) => r.topics.map((row) => ({ ...row, state: health(row.offline, row.unhealthy) })).sort((a, b) => internal(a) - internal(b));
   return [heading(h("h1", "Topics"), action(write, "Create topic", createTopic)), table("Topics", columns, read, { empty: NO_TOPICS })];
 }
@@ -116,14 +117,15 @@ function topic({ name }, about) {
     text("Leader", "leader", (id) => (id < 0 ? "none" : id)),
     text("Replicas", "replicas", (ids, row) => ids.map((id) => badge(id, row.in_sync.includes(id) ? "dim" : "bad"))),
     text("In sync", "in_sync", (ids) => ids.map((id) => badge(id))),
-    amount("Start", "start"), amount("End", "end"), SIZE, RATE,
+    amount("Start", "start"), amount("End", "end"), SIZE, REMOTE, RATE,
   ];
   return [
     topicHead(name, "topic", about),
     missing("topic", (r) => r.partitions),
     facts((r) => {
       const row = r.topics.find((one) => one.topic === name) ?? {};
-      return { Partitions: number(row.partitions), Replicas: number(row.replicas), Records: number(row.records), Size: bytes(row.bytes) };
+      const remote = row.remote_bytes == null ? {} : { "Remote size": bytes(row.remote_bytes) };
+      return { Partitions: number(row.partitions), Replicas: number(row.replicas), Records: number(row.records), Size: bytes(row.bytes), ...remote };
     }),
     h("div.pair",
       chart("Records written per second", "accent", (r) => r.rates),

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
+from tautolog.core.api._restores import Restore, is_restore
 from tautolog.core.api._sliced import now_or_in_slices
 from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.definitions import Source
@@ -32,12 +33,15 @@ from tautolog.core.slices import Work
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Create the valid topics, and answer with an error for the others. A duplicate name gets one error and no topic."""
-    now_or_in_slices(broker, peer, request, _creating(broker, peer, request))
-
-
-def _creating(broker: Services, peer: Peer, request: Request) -> Work:
     body = request.body
     assert isinstance(body, CreateTopicsRequest)
+    if is_restore(body):
+        Restore(broker, peer, request, body).begin()
+    else:
+        now_or_in_slices(broker, peer, request, _creating(broker, peer, request, body))
+
+
+def _creating(broker: Services, peer: Peer, request: Request, body: CreateTopicsRequest) -> Work:
     counts = Counter(topic.name for topic in body.topics)
     single = [topic for topic in body.topics if counts[topic.name] == 1]
     drafts = yield from broker.controller.drafting(single)

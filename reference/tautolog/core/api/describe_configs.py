@@ -2,8 +2,9 @@
 
 The answer has all configs of Kafka 4.4, with their source. The values of passwords are not shown. `docs/reference/configs.md` says which configs
 have an effect. A request that names `allow.everyone.if.no.acl.found` gets its value, which Kafka hides. The rates of replication
-throttles and the configs `auto.replica.rebalance.*` are listed only while they are set.
-A request that names `tautolog.problems` gets the problems of the broker, as JSON.
+throttles, `remote.storage.url` and the configs `auto.replica.rebalance.*` are listed only while they are set.
+A request that names `tautolog.problems` gets the problems of the broker, as JSON. One that names only `tautolog.remote.bytes` gets the
+remote sizes of the tiered partitions.
 """
 
 from __future__ import annotations
@@ -29,8 +30,10 @@ from tautolog.core.messages.describe_configs import (
 )
 from tautolog.core.metadata import displaced, names
 from tautolog.core.node import Peer, Request
+from tautolog.core.remote import sizes
 from tautolog.core.repair import repairs, scrubber
 from tautolog.core.services import Services
+from tautolog.core.store_calls import URL
 
 _Result = DescribeConfigsResourceResult
 _LISTED_WHILE_SET = (
@@ -41,6 +44,7 @@ _LISTED_WHILE_SET = (
     displaced.ENABLE,
     displaced.RATE,
     displaced.MAX_MOVES,
+    URL,
 )
 _OPEN_TO_ALL = "allow.everyone.if.no.acl.found"
 """`tautolog tenant add` must know it, because tenants are separate only if it is false."""
@@ -63,6 +67,10 @@ def handle(broker: Services, peer: Peer, request: Request) -> DescribeConfigsRes
         entries = refused or _entries(broker, resource)
         if isinstance(entries, Refusal):
             results.append(DescribeConfigsResult(entries.error, entries.message or "", kind, name))
+            continue
+        if kind == Resource.BROKER and resource.configuration_keys == [sizes.CONFIG]:
+            found = [_Result(*one, read_only=True, config_source=Source.DEFAULT) for one in sizes.entries(broker.image)]
+            results.append(DescribeConfigsResult(ErrorCode.NONE, "", kind, name, found))
             continue
         wanted = set(resource.configuration_keys or ())
         configs = [entry for entry in entries if not wanted or entry.name in wanted]
@@ -124,7 +132,9 @@ def _broker(broker: Services, wanted: Collection[str]) -> Iterable[_Result]:
     config = broker.config
     known = definitions.broker()
     given = [
-        name for name in _LISTED_WHILE_SET if effective.broker_synonyms(config, name)[0].source is not Source.DEFAULT
+        name
+        for name in _LISTED_WHILE_SET
+        if any(one.source is not Source.DEFAULT for one in effective.broker_synonyms(config, name)[:1])
     ]
     entries = [
         _entry(d, config.text(name), effective.broker_synonyms(config, name), "brokerconfigs")

@@ -13,7 +13,9 @@ from typing import Any, Final
 from tautolog.core.configs import definitions, support
 from tautolog.core.configs.definitions import Definition, Source
 from tautolog.core.errors import InvariantBroken
+from tautolog.core.store_calls import URL
 
+REMOTE_SWITCH: Final = "remote.log.storage.system.enable"
 REPLICATION_FACTORS: Final = (
     "default.replication.factor",
     "offsets.topic.replication.factor",
@@ -49,6 +51,9 @@ class BrokerConfig:
                 return f"The value of {name} is not valid UTF-8"
             if problem := support.problem(name, text, running=False):
                 return problem
+        # Kafka needs this switch. Here the address is enough, so the switch must only agree with it.
+        if REMOTE_SWITCH in settings and BrokerConfig(settings).get_bool(REMOTE_SWITCH) != bool(settings.get(URL)):
+            return f"{REMOTE_SWITCH} must be true with {URL} (--remote-storage), and false without it"
         return None
 
     def change(self, *, for_all: Mapping[str, str], for_this: Mapping[str, str]) -> None:

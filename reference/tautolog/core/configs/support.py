@@ -65,7 +65,6 @@ RULES: Final[Mapping[str, Rule]] = {
         "share groups have only the assignor simple",
         {"simple", "org.apache.kafka.coordinator.group.assignor.SimpleAssignor"}.issuperset,
     ),
-    "tiered-storage": Rule("Tautolog needs no plugin for tiered storage; set remote.storage.url instead"),
     "two-phase-commit": Rule("Tautolog does not keep prepared transactions (KIP-939)"),
 }
 

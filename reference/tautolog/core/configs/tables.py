@@ -19,7 +19,7 @@ from __future__ import annotations
 from typing import Final
 
 BROKER: Final = """\
-remote.log.storage.system.enable|refused tiered-storage|boolean|false||medium
+remote.log.storage.system.enable|works|boolean|false||medium
 remote.log.storage.manager.impl.prefix|unused|string|rsm.config.|non-empty|medium
 remote.log.metadata.manager.impl.prefix|unused|string|rlmm.config.|non-empty|medium
 remote.log.storage.manager.class.name|unused|string|~|non-empty|medium

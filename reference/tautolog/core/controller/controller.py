@@ -49,7 +49,7 @@ from tautolog.core.steps import Steps
 
 PRODUCER_IDS_A_BLOCK: Final = 1000
 
-_RESERVED_IDS: Final = frozenset([bytes(16), bytes(15) + b"\x01"])
+RESERVED_IDS: Final = frozenset([bytes(16), bytes(15) + b"\x01"])
 """The zero id, and the topic id of the metadata log in Kafka."""
 
 _STORAGE_ERROR: Final = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "The metadata log could not be written.")
@@ -280,7 +280,7 @@ class Controller:
 
     def _fresh_id(self) -> bytes:
         topic_id = self.runtime.chance.uuid()
-        while topic_id in _RESERVED_IDS or topic_id in self.image.by_id:
+        while topic_id in RESERVED_IDS or topic_id in self.image.by_id:
             topic_id = self.runtime.chance.uuid()
         return topic_id
 

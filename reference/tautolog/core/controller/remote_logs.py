@@ -57,19 +57,22 @@ def altered(image: Image, body: AlterRemoteLogRequest) -> list[MetadataRecord] |
 
 
 def _segment_of(body: AlterRemoteLogRequest) -> RemoteSegment | None:
-    """Return the segment of a request if all brokers can work with it, because it stays in the metadata for good."""
     try:
         segment = SEGMENT.decode(body.segment or b"")
     except RecordsError:
         return None
+    return segment if is_valid(segment) and segment.leader_epoch == body.leader_epoch else None
+
+
+def is_valid(segment: RemoteSegment) -> bool:
+    """Whether all brokers can work with a segment. It stays in the metadata for good."""
     epochs = segment.epochs
-    valid = (
+    return (
         bool(epochs)
         and segment.base_offset == epochs[0].offset <= epochs[-1].offset < segment.end_offset
         and all(earlier.offset < later.offset for earlier, later in pairwise(epochs))
         and min(segment.size_bytes, segment.parts, segment.index_bytes, segment.producers_bytes) > 0
     )
-    return segment if valid else None
 
 
 def switched_off(topic: Topic, changes: Sequence[MetadataRecord], offset: int) -> list[MetadataRecord]:

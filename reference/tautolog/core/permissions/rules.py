@@ -26,6 +26,7 @@ from tautolog.core.metadata.acls import (
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.permissions.check import Check, Denied, remove_parts
 from tautolog.core.permissions.refusals import Shape, add_result, empty_answer, name_of
+from tautolog.core.remote import sizes
 
 Step: TypeAlias = Callable[[Check], None]
 
@@ -81,8 +82,10 @@ def _limit_operations(check: Check, kind: ResourceType, name: str, part: Any, fi
         setattr(part, field, getattr(part, field) & permitted)
 
 
-def _asks_for_problems(part: Any) -> bool:
-    return bool(part.resource_type == Resource.BROKER and part.configuration_keys == [problems.CONFIG])
+def _asks_for_state(part: Any) -> bool:
+    return bool(
+        part.resource_type == Resource.BROKER and part.configuration_keys in ([problems.CONFIG], [sizes.CONFIG])
+    )
 
 
 def _configs(operation: Operation) -> Step:
@@ -90,8 +93,8 @@ def _configs(operation: Operation) -> Step:
 
     def refusal(check: Check, part: Any) -> Refusal | None:
         kind = kinds.get(part.resource_type)
-        if operation is DESCRIBE_CONFIGS and _asks_for_problems(part) and check.allows(DESCRIBE, CLUSTER, CLUSTER_NAME):
-            return None  # they are no configs, and `cluster health` needs only this permission
+        if operation is DESCRIBE_CONFIGS and _asks_for_state(part) and check.allows(DESCRIBE, CLUSTER, CLUSTER_NAME):
+            return None  # they are no configs, and `cluster health` and the console need only this permission
         return check.lacks(operation, CLUSTER) if kind is None else check.lacks(operation, kind, part)
 
     return lambda check: check.remove(partial(refusal, check))

@@ -15,6 +15,7 @@ from tautolog.core.runtime import Runtime
 from tautolog.core.store_calls import (
     MOST_KEYS,
     MOST_OBJECT_BYTES,
+    URL,
     Delete,
     Get,
     ListFolders,
@@ -28,7 +29,6 @@ from tautolog.core.store_calls import (
     is_key,
 )
 
-URL: Final = "remote.storage.url"
 TIMEOUT_MS: Final = 30_000
 SLOWEST_BYTES_PER_MS: Final = 100
 """A transfer gets more time than `TIMEOUT_MS` for its bytes, so that it succeeds on a slow link."""

@@ -25,11 +25,12 @@ from tautolog.core.ports import StorageError
 from tautolog.core.problems import OwnProblem
 from tautolog.core.remote import policy
 from tautolog.core.remote.leading import Leading, Shared
-from tautolog.core.remote.port import URL, ObjectStore
+from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.removals import Removals
 from tautolog.core.remote.uploads import Copies
 from tautolog.core.runtime import Runtime
 from tautolog.core.slices import FILE, RECORD, Job, Work
+from tautolog.core.store_calls import URL
 from tautolog.core.timers import Timer
 from tautolog.core.topic_partition import TopicPartition
 

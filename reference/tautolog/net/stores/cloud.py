@@ -9,7 +9,9 @@ request to Azure can contain a token. `explain` takes only the status and the na
 from __future__ import annotations
 
 import asyncio
+import atexit
 import re
+import time
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import timedelta
@@ -38,6 +40,7 @@ from tautolog.net.stores.store import StoreError
 RETRIES: Final = 3
 """The pauses add up to about a second. The core repeats for longer, and says meanwhile that the store is down."""
 SINGLE_DELETIONS: Final = 16
+EXIT_PAUSE_S: Final = 0.25
 _NO_BUCKET: Final = frozenset({"NoSuchBucket", "ContainerNotFound"})
 _CREDENTIALS: Final = {
     "s3": "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
@@ -53,6 +56,12 @@ _CAUSES: Final = {
 }
 _OF_TOKENS: Final = ("/latest/api/token", "/latest/meta-data/", "/computeMetadata/", "/metadata/identity/")
 """The paths at which a machine of a cloud gets its credentials, if the environment has none."""
+
+
+@atexit.register
+def _let_threads_finish() -> None:
+    """A thread of the library aborts the process if it reports an ended request while Python shuts down. It cannot be joined."""
+    time.sleep(EXIT_PAUSE_S)
 
 
 class CloudStore:

@@ -49,11 +49,15 @@ _LASTING: Final = frozenset({errno.EACCES, errno.EPERM, errno.ENOTDIR, errno.EEX
 
 
 class DirectoryStore:
-    """The store in `root`. With `create`, its first request creates the directory, but not its parent."""
+    """The store in `root`. With `create`, its first request creates the directory, but not its parent.
 
-    def __init__(self, root: Path, *, create: bool) -> None:
+    With `read_only` it needs no `UPLOADS`, so it can be a copy of a bucket.
+    """
+
+    def __init__(self, root: Path, *, create: bool, read_only: bool) -> None:
         self._root = root
         self._create = create
+        self._read_only = read_only
         self._threads = threading.Semaphore(MOST_THREADS)
         self._next_sweep = 0.0
 
@@ -107,7 +111,7 @@ class DirectoryStore:
                 sync_folder(self._root)
                 with suppress(PermissionError):  # then another user has created the directory
                     sync_folder(self._root.parent)
-        if not uploads.is_dir():
+        if not (self._root if self._read_only else uploads).is_dir():
             reason = f"it has no folder {UPLOADS}" if self._root.exists() else "it does not exist"
             raise StoreError(f"{reason}; is its file system mounted?")
 

@@ -7,8 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from tautolog.core.remote.port import URL
-from tautolog.core.store_calls import Delete, Get, ListObjects, Put, StoreFailure, StoreOutcome, StoreRequest
+from tautolog.core.store_calls import URL, Delete, Get, ListObjects, Put, StoreFailure, StoreOutcome, StoreRequest
 from tautolog.extras import how_to_install
 from tautolog.net.directory import Refused
 from tautolog.net.stores.directory import DirectoryStore
@@ -19,10 +18,10 @@ CHECKS: Final = "start-checks"
 """The folder of the objects that `checked_store` writes and deletes."""
 
 
-def open_store(url: str, *, create: bool = False) -> Store:
+def open_store(url: str, *, create: bool = False, read_only: bool = False) -> Store:
     """Return the store at the result of `normal_url`, without a request. Raises `StoreError`."""
     if "://" not in url:
-        return DirectoryStore(Path(url), create=create)
+        return DirectoryStore(Path(url), create=create, read_only=read_only)
     try:
         from tautolog.net.stores.cloud import CloudStore  # noqa: PLC0415  # an extra
     except ModuleNotFoundError:

@@ -67,6 +67,7 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
         "unit/core/remote/test_remote_fetches.py::test_reads_keep_to_their_rate",
     ),
     "remote.list.offsets.request.timeout.ms": "unit/core/remote/test_remote_offsets.py::test_search_ends_after_its_timeout",
+    "remote.log.storage.system.enable": "interop/remote/test_stores.py::test_switch_of_kafka_must_agree_with_the_address",
     "remote.storage.url": "simulation/sim/test_object_store.py::test_calls_fail_without_an_address",
     "topic:remote.storage.enable": "unit/core/remote/test_uploads.py::test_existing_topic_is_uploaded_from_its_start",
     "topic:remote.log.copy.disable": "unit/core/remote/test_uploads.py::test_disabled_copy_keeps_both_parts",

@@ -1,0 +1,91 @@
+"""Copies the segments of a topic into another folder, and checks each byte on its way. It never changes the source.
+
+The new cluster gets its own objects, because the old one may still run and delete its ones.
+
+The copies lack the states of the producers. The new cluster gives out the same producer ids again, and would take the first batches of
+its producers for repetitions. A transaction whose marker was never uploaded would also stay open for ever. The index still says which
+transactions were aborted.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable
+from typing import Final
+
+from tautolog.client.remote_restore.bucket import Bucket, for_each
+from tautolog.client.remote_restore.description import Description, loss
+from tautolog.core.log.producers import ProducerStates
+from tautolog.core.records.errors import RecordsError
+from tautolog.core.remote import keys
+from tautolog.core.remote.objects import Chunk, decode_index, encode_published
+from tautolog.core.remote.segments import RemoteLog, RemoteSegment
+
+_NO_PRODUCERS: Final = bytes(ProducerStates().encode())
+
+Progress = Callable[[int, int], None]
+"""Gets the bytes that are done, and all bytes."""
+
+
+def copied_logs(description: Description) -> list[RemoteLog]:
+    """Return the segments as they are after the copy."""
+    return [RemoteLog(log.start_offset, list(map(_copy_of, log.segments)), log.size_bytes) for log in description.logs]
+
+
+def _copy_of(segment: RemoteSegment) -> RemoteSegment:
+    return segment._replace(producers_bytes=len(_NO_PRODUCERS))
+
+
+async def copy(
+    source: Bucket, description: Description, target: Bucket | None, folder: str, progress: Progress
+) -> None:
+    """Copy each segment that `folder` of the target lacks. Without a target, only check them. Raises `Failed`."""
+    present: Counter[tuple[str, keys.UploadName]] = Counter()
+    for found in [] if target is None else await target.objects(folder):
+        if upload := keys.upload_of(found.key):
+            present[found.key.rpartition("/")[0], upload[0]] += found.size
+    done, total = 0, sum(log.size_bytes for log in description.logs)
+
+    async def copy_segment(item: tuple[int, RemoteSegment]) -> None:
+        nonlocal done
+        index, segment = item
+        new, there = _copy_of(segment), f"{folder}/{index}"
+        size = new.size_bytes + new.index_bytes + new.producers_bytes + len(encode_published(new))
+        if present[there, keys.name_of(segment)] != size:
+            await _copy_segment(source, f"{description.folder}/{index}", index, segment, target, there)
+        done += segment.size_bytes
+        progress(done, total)
+
+    # The oldest come first, because the retention of a cluster that still runs deletes them first.
+    segments = [(index, segment) for index, log in enumerate(description.logs) for segment in log.segments]
+    await for_each(sorted(segments, key=lambda item: item[1].newest_ms), copy_segment)
+
+
+async def _copy_segment(
+    source: Bucket, here: str, index: int, segment: RemoteSegment, target: Bucket | None, there: str
+) -> None:
+    async def get(key: str) -> bytes:
+        if (content := await source.get(key)) is None:
+            text = f"{key} is missing (if its cluster has just deleted it, run the command again)"
+            raise loss(text, index, segment.base_offset, segment.end_offset)
+        return content
+
+    async def put(key: str, content: bytes) -> None:
+        if target is not None:
+            await target.put(key, content)
+
+    key = keys.index_key(here, segment)
+    try:
+        index_bytes = (await get(key))[: segment.index_bytes]
+        chunks: defaultdict[int, list[Chunk]] = defaultdict(list)
+        for chunk in decode_index(segment, index_bytes).chunks:
+            chunks[chunk.part].append(chunk)
+        for part in range(segment.parts):
+            content = await get(key := keys.part_key(here, segment, part))
+            for chunk in chunks[part]:
+                chunk.check(memoryview(content)[chunk.position : chunk.position + chunk.size])
+            await put(keys.part_key(there, segment, part), content[: sum(chunk.size for chunk in chunks[part])])
+    except RecordsError as error:
+        raise loss(f"{key} is damaged: {error}", index, segment.base_offset, segment.end_offset) from None
+    await put(keys.index_key(there, segment), index_bytes + _NO_PRODUCERS)
+    await put(keys.published_key(there, segment), encode_published(_copy_of(segment)))

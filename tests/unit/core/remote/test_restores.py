@@ -1,0 +1,93 @@
+"""The controller's part of a restore, and the choice of segments that the command makes."""
+
+import pytest
+
+from support.tiered_world import TIERED, TOPIC, TieredWorld
+from tautolog.client.errors import Failed
+from tautolog.client.remote_restore.description import chain
+from tautolog.core.errors import ErrorCode
+from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.core.remote import keys, restores
+from tautolog.core.remote.segments import EpochStart, RemoteLog, RemoteSegment
+
+ID = bytes(range(16))
+HEX = ID.hex()
+KEY = f"{keys.topic_folder('cluster', TOPIC, ID)}/{restores.LIST}"
+
+
+def segment(base, end, epoch=4):
+    return RemoteSegment(base, end, epoch, bytes(16), 100, 1, 10, 10, 2**60, 2**60, [EpochStart(epoch, base)])
+
+
+def listed(*segments, start=0, topic_id=ID):
+    return restores.encode_list(topic_id, [RemoteLog(start, list(segments))])
+
+
+def restore(world, content, *, name=TOPIC, topic_id=HEX, validate_only=False):
+    if content is not None:
+        world.store.data[KEY] = content
+    configs = [CreatableTopicConfig(*pair) for pair in (TIERED | {restores.CONFIG: topic_id}).items()]
+    request = CreateTopicsRequest([CreatableTopic(name, 1, -1, [], configs)], 5000, validate_only)
+    return world.admin(19, 7, request).topics[0]
+
+
+def images(world):
+    return [process.broker.image for process in world.processes.values()]
+
+
+def test_topic_appears_with_all_its_segments_and_a_later_epoch_and_the_request_can_be_repeated():
+    world, segments = TieredWorld(3), [segment(10 * number, 10 * number + 10) for number in range(3000)]
+    seen = set()
+    assert restore(world, listed(*segments, start=5), validate_only=True).topic_id == bytes(16)
+    assert not any(image.topics for image in images(world))
+    for process in world.processes.values():
+        image_of = process.broker.metadata
+        process.on_step = lambda of=image_of: seen.update(
+            len(one.partitions[0].remote.segments) for one in of.image.topics.values()
+        )
+    for validate_only in (False, False, True):
+        result = restore(world, None, validate_only=validate_only)
+        assert (result.error_code, result.topic_id) == (0, ID)
+    assert seen == {3000}
+    topic = world.processes[world.controller().node_id].broker.image.topics[TOPIC]
+    assert (topic.configs, topic.partitions[0].leader_epoch, topic.partitions[0].remote.start_offset) == (TIERED, 5, 5)
+
+
+@pytest.mark.parametrize(
+    ("content", "text"),
+    [
+        (None, "no such object"),
+        (b"", "wrong checksum"),
+        (listed(segment(0, 10))[1:], "wrong checksum"),
+        (listed(segment(0, 10), topic_id=bytes(16)), "another topic"),
+        (listed(segment(0, 10), segment(11, 20)), "offset 11"),
+        (listed(segment(5, 10)), "offset 5"),
+        (listed(segment(0, 10)._replace(epochs=[])), "offset 0"),
+        (listed(segment(0, 10, 2**31 - 1)), "too high"),
+        (restores.encode_list(ID, [RemoteLog(0)] * 2), "partition 1"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_list_that_would_break_the_metadata_is_refused(content, text):
+    world = TieredWorld()
+    result = restore(world, content)
+    assert (result.error_code, text in result.error_message) == (ErrorCode.KAFKA_STORAGE_ERROR, True), result
+    assert not images(world)[0].topics
+
+
+def test_request_cannot_take_the_objects_of_another_topic_or_of_a_deleted_one():
+    world = TieredWorld()
+    assert restore(world, listed(segment(0, 10)), name="other").error_code == ErrorCode.KAFKA_STORAGE_ERROR
+    assert restore(world, None).error_code == 0
+    assert restore(world, None, name="other").error_code == ErrorCode.INCONSISTENT_TOPIC_ID
+    world.delete_topic()
+    for topic_id in (HEX, "../other", "00" * 16):
+        assert restore(world, listed(segment(0, 10)), topic_id=topic_id).error_code == ErrorCode.INCONSISTENT_TOPIC_ID
+
+
+def test_chain_leaves_out_expired_segments_and_those_of_metadata_that_was_given_up():
+    kept = [segment(10, 20), segment(20, 35, 7), segment(35, 38, 7)]
+    others = [segment(0, 10), segment(20, 30, 5), segment(30, 40, 5), segment(40, 50, 5)]
+    assert chain(0, 15, others + kept) == kept
+    with pytest.raises(Failed, match="two segments of partition 0 have offset 25"):
+        chain(0, 20, [segment(20, 30), segment(25, 40, 7)])
