@@ -26,6 +26,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.ports import StorageError
 from tautolog.core.records.batch import assign, parse
 from tautolog.core.records.control import ControlType, EndMarker, build_end_marker
+from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote.cache import called_back, loading
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.tasks import Task
@@ -103,7 +104,7 @@ class Restarts:
                 yield from self._restarting(task, partition)
             else:
                 yield from self._ending_transactions(task, partition)
-        except StorageError as error:
+        except (StorageError, RecordsError) as error:
             if (now_ms := self._runtime.now.monotonic_ms) >= self._warn_ms:
                 self._warn_ms = now_ms + WARN_MS
                 self._runtime.report("warning", f"{partition.log.folder} cannot continue its remote segments: {error}")
@@ -128,8 +129,9 @@ class Restarts:
         self._writing[partition], partition.cutting = None, True
         old_end = log.end_offset
         if old_end >= offset:  # or after a crash, the files above `offset` could pass for those of the new log
-            yield from called_back(task, partial(log.truncate, offset - 1))
-            if log.end_offset > max(offset - 1, log.start_offset):
+            # All of it, because a later end must be searched in batches that may be damaged, and nobody can repair another history.
+            yield from called_back(task, partial(log.truncate, log.start_offset))
+            if log.end_offset > log.start_offset:
                 raise StorageError("its log was not truncated")
         if states.producers:
             log.prepare_restart(offset, states)

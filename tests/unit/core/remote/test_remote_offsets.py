@@ -99,3 +99,13 @@ def test_epochs_of_remote_records_are_known():
     world.delete_records(4)
     assert ends() == [(0, 4), (1, 4), *local[2:]]
     assert not world.gets
+
+
+def test_last_stable_offset_is_not_below_a_start_that_the_log_has_not_applied():
+    world = TieredClients().create_tiered()
+    for sequence in range(3):
+        world.send_as(1, sequence, transactional=True)
+    partition = world.partition
+    assert partition.last_stable_offset == 0
+    partition.remote.start_at(2)
+    assert (partition.log.start_offset, partition.log_start_offset, partition.last_stable_offset) == (0, 2, 2)

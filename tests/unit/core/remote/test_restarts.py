@@ -256,3 +256,18 @@ def test_local_damage_without_a_copy_is_left_to_the_store():
     assert world.consume() == list(range(10))
     assert next(iter(records(world.fetch(4).records))).value == world.remote_values()[4]
     assert not world.broker.problems.now()
+
+
+def test_damage_does_not_keep_an_unclean_leader_from_giving_up_its_log():
+    world, leader, follower = new_world(UNCLEAN | {"internal.segment.bytes": "4000"})
+    diverge(world, leader, follower, 40)
+    world.alter({"internal.segment.bytes": "1024"})
+    kept = write_history(world)
+    world.processes[follower].kill()
+    world.processes[leader].start()
+    world.store.fails = lambda _request: True
+    assert world.run(20_000, lambda: world.leader(TOPIC, 0) == leader and world.partition)
+    path = world.partition.log.segments[0].log_path
+    world.processes[leader].disk.rot(path, 8, 64)  # the length of the first batch
+    world.store.fails = lambda _request: False
+    leads_correctly(world, leader, kept[:-1])
