@@ -24,6 +24,7 @@ from tautolog.core.metadata import image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.ports import StorageError
+from tautolog.core.protections import Protection
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote import keys, policy
 from tautolog.core.remote.changes import asking
@@ -74,6 +75,8 @@ class Leading:
         self._swept_below = -1
         self._sweep_at_ms = 0
         self._intervals = 1
+        if Protection.KAFKA_15351_REMOTE_START in self._runtime.without:
+            partition.wanted_start = partition.log.start_offset
 
     @property
     def current(self) -> bool:
@@ -118,6 +121,8 @@ class Leading:
         # Without remote segments, the local start counts. It is higher if this replica has deleted records before the topic was tiered.
         if not self._may_find_forgotten():
             offset = max(offset, partition.log_start_offset)
+        if Protection.KAFKA_15352_START_BEFORE_DELETE in self._runtime.without and partition.remote.place_of(offset):
+            self._store.delete([keys.index_key(self._folder, partition.remote.segments[0])], lambda _failure: None)
         if offset > partition.remote.start_offset:
             work = partial(asking, channel=self._shared.channel, request=self._request(offset))
             self._begin("move", lambda: partition.remote.start_offset < offset, work, then)
@@ -150,6 +155,8 @@ class Leading:
 
     def is_stable(self, segment: Segment) -> bool:
         """Whether all records of a segment are committed, and the ends of their transactions, too. Its index must name the aborted ones."""
+        if Protection.REMOTE_COMMITTED_ONLY in self._runtime.without:
+            return True
         return self.partition.log.integrity.end_of(segment) <= self.partition.last_stable_offset
 
     def begin_copy(self, segment: Segment, then: Action) -> None:

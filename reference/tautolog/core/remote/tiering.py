@@ -23,6 +23,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.ports import StorageError
 from tautolog.core.problems import OwnProblem
+from tautolog.core.protections import Protection
 from tautolog.core.remote import policy
 from tautolog.core.remote.leading import Leading, Shared
 from tautolog.core.remote.port import ObjectStore
@@ -283,6 +284,8 @@ class Tiering:
         yield from log.completing_checkpoint()
         if _needs_checkpoint(log) and not partition.cutting and not self._disk_is_full:
             yield from log.checkpointing()
+        if Protection.REMOTE_COPY_BEFORE_DELETE in self._runtime.without:
+            yield from log.deleting_expired(self._runtime.now, lambda: log.end_offset)
         yield from log.deleting_expired(
             self._runtime.now, lambda: min(_deletable_below(partition), log.checkpointed_to)
         )

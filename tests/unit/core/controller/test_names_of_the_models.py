@@ -25,6 +25,7 @@ MODELS = {
     "transactions-1",
     "groups-848",
     "share",
+    "remote-storage",
 }
 ELSEWHERE = {
     "QUORUM_ONE_VOTER_A_CHANGE",  # a request names only one voter; the others are rules for clients
@@ -37,6 +38,7 @@ ELSEWHERE = {
     "KAFKA_19476_TIMER_CANCELLED",  # a lock is a deadline, and has no timer of its own
     "KAFKA_19476_TIMEOUT_NOTED",  # the same
     "KAFKA_19859_START_NEVER_BACK",  # the start offset is only moved past finished or deleted records
+    "REMOTE_UNIQUE_KEYS",  # the format of a key has the leader epoch and an id
 }
 
 
