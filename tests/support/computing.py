@@ -21,6 +21,7 @@ worker = Worker("computing", store="memory:")
 class Task:
     does: str
     out: str
+    bootstrap: str
     number: int = 0
 
 
@@ -60,6 +61,8 @@ def compute(message: Message[Task]):
                 time.sleep(0.01)
         case "reads the state":
             return message.state
+        case "sends with another worker":
+            Worker("other", bootstrap=task.bootstrap).send(task.out, {"number": -2})
         case "uses the transaction":
             message.transaction.send(task.out, {"number": -1})
     return threading.Lock()  # a result is not pickled

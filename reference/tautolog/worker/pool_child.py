@@ -147,6 +147,7 @@ def main(connection: socket.socket) -> None:
         except BaseException as error:  # noqa: BLE001  # it imports a module of the user
             answer(reason(error).encode())
             return
+        Outgoing.only_in_runs = True
         answer(b"")
         while True:
             answer(pickle.dumps(copy_context().run(_run, _ChildOutbox(group, topic), handler, receive())))

@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Callable, Container, Coroutine, Gener
 from contextvars import Context
 from datetime import timedelta
 from hashlib import blake2b
-from typing import Any
+from typing import Any, ClassVar
 from weakref import WeakValueDictionary
 
 from tautolog.worker import tracing
@@ -36,6 +36,10 @@ LONGEST_DELAY = 1000 * 365 * 86400.0
 OUTLIVED = (
     "the run of the handler that started this task or thread has ended, so its message cannot wait for this record: "
     "wait for the task in the handler, or create it with context=contextvars.Context()"
+)
+NOT_OF_RUN = (
+    "with processes=, only the handler's own thread can send, and only with the worker that has the handler "
+    "when its module is imported"
 )
 
 GivenHeaders = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
@@ -180,6 +184,9 @@ class Outgoing:
     By `group` and `topics`, a process of `pool.py` recognises its own copy of the worker.
     """
 
+    only_in_runs: ClassVar[bool] = False
+    """Set in a process of `pool.py`. It does not know the cluster, which the command line may have chosen."""
+
     def __init__(
         self,
         new_sender: Callable[[], Sender],
@@ -200,6 +207,8 @@ class Outgoing:
             if not outbox.add(record):
                 raise SendError(OUTLIVED)
             return Sent()
+        if self.only_in_runs:
+            raise SendError(NOT_OF_RUN)
         try:
             asyncio.get_running_loop()
         except RuntimeError:

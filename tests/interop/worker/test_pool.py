@@ -38,7 +38,10 @@ class Shop(Environment):
 
     async def ask(self, *tasks):
         """Send (key, what to do)."""
-        values = (json.dumps({"does": does, "out": self.out, "number": n}) for n, (_, does) in enumerate(tasks))
+        values = (
+            json.dumps({"does": does, "out": self.out, "bootstrap": self.bootstrap, "number": n})
+            for n, (_, does) in enumerate(tasks)
+        )
         await self.send(*((key, value.encode()) for (key, _), value in zip(tasks, values, strict=True)))
 
     async def results(self, count):
@@ -78,6 +81,7 @@ def test_keys_keep_their_order_and_only_the_message_that_crashes_is_a_dead_lette
 @pytest.mark.parametrize("guarantee", ["lease", "transactional"])
 def test_errors_timeouts_and_records_of_a_process(broker, guarantee):
     tasks = ["raises", "holds a lock", "exits", "reads the state", "hangs", "later", "uses the transaction"]
+    tasks.append("sends with another worker")
 
     @contextlib.asynccontextmanager
     async def lifespan(_):
@@ -92,12 +96,13 @@ def test_errors_timeouts_and_records_of_a_process(broker, guarantee):
         await shop.ask(*((b"one key", does) for does in tasks))
         async with running(worker):
             transactional = guarantee == "transactional"
-            return await shop.results(3 if transactional else 1), await shop.reasons(5 if transactional else 6)
+            return await shop.results(3 if transactional else 1), await shop.reasons(6 if transactional else 7)
 
     results, reasons = asyncio.run(scenario())
     assert [(one["number"], one.get("attempt")) for one in results] == [(5, 2), (6, 1), (-1, None)][: len(results)]
     assert reasons["raises"] == "PriceError: no price for tea"
     assert reasons["holds a lock"].startswith("Reject: ('locked'")
+    assert reasons["sends with another worker"].startswith("SendError: with processes=, only")
     assert reasons["exits"] == "SystemExit: 3"
     assert "does not reach other processes" in reasons["reads the state"]
     assert reasons["hangs"] == "TimeoutError: the handler did not end within 0.3 s"
