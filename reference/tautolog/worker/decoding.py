@@ -17,7 +17,7 @@ from tautolog.extras import how_to_install
 from tautolog.worker.dead_letters import reason
 from tautolog.worker.errors import Reject, Retry, UsageError
 from tautolog.worker.hangs import HANG_SECONDS
-from tautolog.worker.hints import UNIONS, name_of, type_of_values
+from tautolog.worker.hints import UNIONS, Warn, name_of, type_of_values
 from tautolog.worker.message import Message
 from tautolog.worker.schema_registry import SchemaRegistry
 from tautolog.worker.steps import NotNow, Proceed, Step, Unfit
@@ -35,10 +35,10 @@ RAW: dict[Any, Callable[[bytes], object]] = {bytes: bytes, str: bytes.decode}
 """These two are no JSON, as in `encoding.py`."""
 
 
-def decoding(subscription: Subscription) -> Step | None:
+def decoding(subscription: Subscription, warn: Warn = log.warning) -> Step | None:
     """The step of a subscription, if it needs one. Raises `UsageError` for a type that cannot be decoded."""
     batch = subscription.batch is not None
-    kind = type_of_values(subscription.handler, subscription.local_types, subscription.topic, batch=batch)
+    kind = type_of_values(subscription.handler, subscription.local_types, subscription.topic, batch=batch, warn=warn)
     return None if kind is Any and subscription.decode is None else Decoding(subscription, kind)
 
 

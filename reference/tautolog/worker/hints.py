@@ -5,11 +5,10 @@ from __future__ import annotations
 import dataclasses
 import functools
 import inspect
-import logging
 import re
 import sys
 import types
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 
 import attrs
@@ -17,8 +16,7 @@ import attrs
 from tautolog.worker.errors import UsageError
 from tautolog.worker.message import Message
 
-log = logging.getLogger("tautolog.worker")
-
+Warn = Callable[[str], object]
 UNIONS = (Union, types.UnionType)
 
 
@@ -39,7 +37,7 @@ def local_types(frame: types.FrameType) -> dict[str, Any]:
     return {name: one for name, one in frame.f_locals.items() if isinstance(one, type) or get_origin(one) is not None}
 
 
-def type_of_values(handler: Any, local: Mapping[str, Any], topic: str, *, batch: bool) -> Any:
+def type_of_values(handler: Any, local: Mapping[str, Any], topic: str, *, batch: bool, warn: Warn) -> Any:
     """Return the type, or `Any` if the handler names none. Raises `UsageError` if its annotation cannot be right."""
     try:
         parameters = list(signature(handler).parameters.values())
@@ -48,7 +46,7 @@ def type_of_values(handler: Any, local: Mapping[str, Any], topic: str, *, batch:
     function, decorated = _written(handler)
     for parameter in parameters if decorated else parameters[:1]:  # a decorator may add arguments before the message
         what = f"the annotation of `{parameter.name}` in the handler of topic {topic}"
-        hint = _without_notes(_resolved(parameter.annotation, getattr(function, "__globals__", {}), local, what))
+        hint = _without_notes(_resolved(parameter.annotation, getattr(function, "__globals__", {}), local, what, warn))
         single = _in_message(hint)
         listed = Any if get_origin(hint) is Message or not get_args(hint) else _in_message(get_args(hint)[0])
         if single is not Any and batch:
@@ -59,8 +57,8 @@ def type_of_values(handler: Any, local: Mapping[str, Any], topic: str, *, batch:
             raise UsageError(f"{what} is a list: add batch=, or write Message[{name_of(listed)}]")
         if listed is not Any:
             return listed
-        if not decorated and _is_model(hint):
-            raise UsageError(f"{what}: a handler gets a message, so write Message[{name_of(hint)}] and use its .data")
+        if not decorated and _is_model(hint):  # no error, because such a handler works if it treats it as a message
+            warn(f"{what}: a handler gets a message, so write Message[{name_of(hint)}] and use its .data")
     return Any
 
 
@@ -88,7 +86,7 @@ def _written(handler: Any) -> tuple[Any, bool]:
             handler = type(handler).__call__
 
 
-def _resolved(annotation: Any, module: dict[str, Any], local: Mapping[str, Any], what: str) -> Any:
+def _resolved(annotation: Any, module: dict[str, Any], local: Mapping[str, Any], what: str, warn: Warn) -> Any:
     holder = types.SimpleNamespace(__annotations__={"hint": annotation})
     try:
         return get_type_hints(holder, {"Message": Message} | module, dict(local), include_extras=True)["hint"]
@@ -98,7 +96,7 @@ def _resolved(annotation: Any, module: dict[str, Any], local: Mapping[str, Any],
                 f"{what} cannot be read: {error}; import the type at run time, not only under TYPE_CHECKING"
             ) from None
         if not re.search(r"\bMessage\b", str(annotation)):  # it may be an alias of `Message[...]`
-            log.warning("%s cannot be read, so it does not decide the type of .data: %s", what, error)
+            warn(f"{what} cannot be read, so it does not decide the type of .data: {error}")
         return Any
 
 

@@ -89,7 +89,7 @@ def check(options: Options) -> None:
     if not options.subscriptions:
         raise UsageError(f"worker {options.group} has no handler: decorate a function with @worker.on(TOPIC)")
     for subscription in options.subscriptions.values():
-        decoding(subscription)
+        decoding(subscription, warn=lambda _: None)  # `chain.py` warns
         if subscription.dead_letter in options.subscriptions:
             raise UsageError(
                 f"dead_letter={subscription.dead_letter!r}: this worker reads that topic, too; choose another"
