@@ -333,7 +333,7 @@ class Lookups(Rule):
             wanted = ListOffsetsPartition(partition.index, -1, _LATEST)
             body = ListOffsetsRequest(-1)
             answer = finish(list_offsets._look_up(node.broker, 5, body, partition.topic, wanted))  # noqa: SLF001  # the handler would take a turn
-            if not answer.error_code:
+            if isinstance(answer, ListOffsetsPartitionResponse) and not answer.error_code:
                 _check_listed(replica, wanted, answer, committed=False)
 
         around(node.broker.replicas.replication, "placed", placed)

@@ -101,7 +101,11 @@ def loading(task: Task, get: Callable[[], T]) -> Steps[T]:
 
 def called_back(task: Task, begin: Callable[[Action], object]) -> Steps[None]:
     """Let a task wait until `begin` has called its argument."""
-    yield from task.outcome(lambda then: begin(partial(then, None)))
+
+    def call(then: Callable[[None], None]) -> None:
+        begin(partial(then, None))
+
+    yield from task.outcome(call)
 
 
 class Cache:

@@ -176,7 +176,8 @@ class RemoteReads:
         """Return the snapshot of the producers at the end of a segment. A replica waits for it, so it does not queue."""
         wanted = Range(keys.index_key(self._folder(partition), segment), segment.index_bytes, segment.producers_bytes)
         checked = partial(self.damage.checked, (partition.topic_id, partition.index), segment)
-        return self._once(Entry(wanted, _snapshot, checked, wanted.length + _OVERHEAD), urgent=True)
+        entry: Entry[bytes] = Entry(wanted, _snapshot, checked, wanted.length + _OVERHEAD)
+        return self._once(entry, urgent=True)
 
     def has_lost_index(self, partition: Partition, segment: RemoteSegment) -> bool:
         """Whether the store works, but the index object of a segment is missing or damaged."""
