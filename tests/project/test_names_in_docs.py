@@ -19,7 +19,16 @@ PAGES = {name: (ROOT / name).read_text("utf-8") for name in FILES if name.endswi
 PATHS = "".join(f"/{name}\n" for name in FILES)
 EXTRAS = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["optional-dependencies"]
 TARGETS = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text("utf-8"), re.MULTILINE)
-HEADERS = {"tautolog.deliver_at", "tautolog.expires_at", "tautolog.redriven", "tautolog.id.topic", "tautolog.original"}
+HEADERS = {
+    "tautolog.id",
+    "tautolog.attempt",
+    "tautolog.timestamp",
+    "tautolog.deliver_at",
+    "tautolog.expires_at",
+    "tautolog.redriven",
+    "tautolog.id.topic",
+    "tautolog.original",
+}
 """Headers of records. They look like modules."""
 CONFIGS = {"tautolog.problems", "tautolog.owns.NAME"}
 """So do these broker configs."""
