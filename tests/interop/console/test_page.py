@@ -9,6 +9,7 @@ from urllib.parse import quote
 import pytest
 from click.testing import CliRunner
 
+from support import tiered_topics
 from support.browser import open_tab
 from support.observed import ATTACK, ask, children, commit, console_url, write
 from support.raw_client import RawClient
@@ -55,6 +56,19 @@ def test_each_view_shows_hostile_data_as_text(tab, url):
     tab.shows('{\n  "id": 9007199254740993,\n  "a": []\n}')
     tab.shows("0000  ff 00")
     assert tab.run("document.querySelectorAll('main img').length") == 0
+
+
+@pytest.mark.nightly
+def test_remote_size_is_shown_only_for_tiered_topics(tab, url, serve, tmp_path):
+    broker = serve(arguments=("--console=127.0.0.1:0", "--remote-storage", str(tmp_path / "store")))
+    tiered_topics.create(broker)
+    tiered_topics.write(broker, range(300))
+    tiered_topics.await_upload(broker, 300)
+    for view in ("topics", "topic?name=events"):
+        tab.visit(f"{console_url(broker)}#{view}", "Remote size")
+        tab.shows(" MB")
+    tab.visit(f"{url}#topics", "orders")
+    assert "Remote size" not in tab.run("document.body.innerText")
 
 
 @pytest.mark.nightly
