@@ -34,6 +34,7 @@ from tautolog.local.process import Fork, ready_on
 from tautolog.net.addresses import join, read_listeners, write_listeners
 from tautolog.net.directory import CONFIG, MARKER, Refused, check, fresh_id
 from tautolog.net.run import check_security, listen
+from tautolog.net.stores.opening import checked_store
 
 NODE_PORTS = 100
 """Broker N listens for other nodes on this port: the first port for clients + `NODE_PORTS` + N."""
@@ -200,13 +201,11 @@ def configure(plan: Plan) -> dict[int, Path]:
 
 def _check_store(plan: Plan) -> None:
     """Raise `Refused` once for all brokers. The check runs in a fork, because the later forks would lack the threads of obstore."""
-    from tautolog.net.stores.opening import checked_store  # noqa: PLC0415  # most clusters start without it
-
-    exists = any(plan.data.glob(f"*/{MARKER}"))
+    used = [marker.parent for marker in plan.data.glob(f"*/{MARKER}")]
 
     def try_store() -> None:
         try:
-            checked_store(plan.settings[URL], 0, (lambda _text: None) if exists else None)  # each broker warns
+            checked_store(plan.settings[URL], 0, (lambda _text: None) if used else None, used)  # each broker warns
         except Refused as refusal:
             sys.stdout.write(str(refusal))
 

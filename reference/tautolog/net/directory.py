@@ -30,12 +30,14 @@ PID = "pid"
 LAST_RUN = "last-run"
 CLEAN, LOST = "stopped cleanly", "data may be lost"
 """`LAST_RUN` contains one of these texts or the boot id of the machine."""
+REMOTE = "remote-directory"
+"""The directory that this node has used as its object store (`tautolog.net.stores.opening`)."""
 REPLACING = ".replacing"
 RESERVE = ".reserve"
 """See `tautolog.net.reserve`."""
 OVERHEAD_BYTES = 32 << 10
 """What a write may need beside its bytes: whole blocks, a name, a folder."""
-OWN = frozenset({LOCK, RESERVE, MARKER, REPLACING, CONFIG, PID, LAST_RUN, inventory.FILE, "lost+found"})
+OWN = frozenset({LOCK, RESERVE, MARKER, REPLACING, CONFIG, PID, LAST_RUN, REMOTE, inventory.FILE, "lost+found"})
 """Names at the root that are not files of the core. `lost+found` is in every new ext4 file system."""
 
 

@@ -50,6 +50,7 @@ from tautolog.net.security.policy import Security
 from tautolog.net.security.settings import SettingsError
 from tautolog.net.server import Endpoint, Server, explain
 from tautolog.net.storage import FileStorage
+from tautolog.net.stores.opening import StoreBackend, checked_store, note_use
 
 if TYPE_CHECKING:
     from tautolog.net.store_calls import Backend
@@ -204,6 +205,8 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
                 return result
             found = result
         identity, _lock = _claim(options, found)
+        if object_store is not None:
+            note_use(options.data, options.settings[URL])
         shares = divide(descriptors, len(listeners.bound), cluster=options.node_listen is not None)
         try:
             storage = ReservingStorage(options.data, descriptors=shares.files)
@@ -263,13 +266,13 @@ def _object_store(options: Options) -> Backend | None:
     """Open and check the store of `remote.storage.url`. Raises `Refused`."""
     if not (url := options.settings.get(URL)):
         return None
-    from tautolog.net.stores.opening import StoreBackend, checked_store  # noqa: PLC0415  # most brokers start without it
-
     if "://" not in url and Path(url).resolve().is_relative_to(options.data.resolve()):
         raise Refused(f"{URL}: {url} is in the data directory; choose a directory on another disk")
     # A node with an empty disk may replace one of a cluster that exists.
     is_new = not options.in_cluster and not (options.data / MARKER).exists()
-    return StoreBackend(checked_store(url, options.node_id or 1, None if is_new else partial(_say, "warning")))
+    return StoreBackend(
+        checked_store(url, options.node_id or 1, None if is_new else partial(_say, "warning"), [options.data])
+    )
 
 
 def _follow_configs(broker: Broker, security: Security) -> None:

@@ -216,3 +216,16 @@ def test_transactions_keep_their_results_beside_a_cluster_that_still_runs(serve,
     producer.commit_transaction(TIMEOUT_S)
     values = [value for _, value in read(new, 0, offsets_in(said).stop + 1)]
     assert values == [value_of(number, b"kept") for number in range(150)] * 2 + [b"new"]
+
+
+@pytest.mark.nightly
+def test_restored_topic_gets_three_replicas_in_sync_and_outlives_its_leader(serve, s3, lost):
+    """From a directory into S3."""
+    new = serve(SETTINGS, brokers=3, arguments=["--remote-storage", s3.url])
+    code, said = restore(new, lost, "--replication-factor", 3)
+    assert code == 0, said
+    write(new, range(offsets_in(said).stop, 700))
+    assert len(partition(new)["isr"]) == 3
+    new.kill(partition(new)["leader"])
+    write(new, range(700, 900))
+    assert_has(new, range(900))

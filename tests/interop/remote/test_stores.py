@@ -224,6 +224,14 @@ def test_new_cluster_is_refused_in_one_sentence_if_the_store_does_not_answer(ser
 
 
 @pytest.mark.slow
+def test_start_does_not_create_a_used_directory_again_below_its_mount_point(serve, tmp_path):
+    broker = serve(arguments=["--remote-storage", str(tmp_path / "store")])
+    (tmp_path / "store").rename(tmp_path / "not mounted")
+    assert "may not be mounted; the broker starts" in broker.restart().log_text()
+    assert not (tmp_path / "store").exists()
+
+
+@pytest.mark.slow
 def test_broker_with_data_starts_while_the_store_is_down(serve):
     broker = serve()
     broker.arguments = ["--remote-storage", S3]

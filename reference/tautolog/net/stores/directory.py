@@ -113,7 +113,7 @@ class DirectoryStore:
                     sync_folder(self._root.parent)
         if not (self._root if self._read_only else uploads).is_dir():
             reason = f"it has no folder {UPLOADS}" if self._root.exists() else "it does not exist"
-            raise StoreError(f"{reason}; is its file system mounted?")
+            raise StoreError(f"{reason}, so its file system may not be mounted")
 
     def _put(self, path: Path, data: bytes) -> None:
         self._sweep()

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import os
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from tautolog.core.store_calls import URL, Delete, Get, ListObjects, Put, StoreFailure, StoreOutcome, StoreRequest
 from tautolog.extras import how_to_install
-from tautolog.net.directory import Refused
-from tautolog.net.stores.directory import DirectoryStore
+from tautolog.net.directory import REMOTE, Refused
+from tautolog.net.stores.directory import UPLOADS, DirectoryStore
 from tautolog.net.stores.store import Store, StoreError
 
 CHECK_S: Final = 10
@@ -29,14 +31,16 @@ def open_store(url: str, *, create: bool = False, read_only: bool = False) -> St
     return CloudStore(url)
 
 
-def checked_store(url: str, node_id: int, warn: Callable[[str], None] | None) -> Store:
+def checked_store(url: str, node_id: int, warn: Callable[[str], None] | None, data: Iterable[Path] = ()) -> Store:
     """Open a store, and try each kind of request. Raises `Refused` if the address, the credentials or the permissions are wrong.
 
     A store that does not answer may be only down, which must not keep a cluster from serving its recent records. Then `warn` gets a
     sentence. It is None for a new cluster, which is refused, because a wrong endpoint is more likely there.
+
+    A directory is created, unless one of the data directories in `data` has used it. Then its file system is probably not mounted.
     """
     try:
-        store = open_store(url, create=True)
+        store = open_store(url, create=not any(_has_used(one, url) for one in data))
         try:
             asyncio.run(_try_requests(store, f"{CHECKS}/{node_id}"))
         except StoreError as error:
@@ -48,6 +52,20 @@ def checked_store(url: str, node_id: int, warn: Callable[[str], None] | None) ->
     except StoreError as error:
         raise Refused(f"{URL}: {url} cannot be used: {error}") from None
     return store
+
+
+def note_use(data: Path, url: str) -> None:
+    """Remember in a data directory that the directory at `url` is a store. A full disk must not keep the broker from starting."""
+    with suppress(OSError):
+        if "://" not in url and not _has_used(data, url) and Path(url, UPLOADS).is_dir():
+            (data / REMOTE).write_bytes(os.fsencode(url))
+
+
+def _has_used(data: Path, url: str) -> bool:
+    try:
+        return (data / REMOTE).read_bytes() == os.fsencode(url)
+    except OSError:
+        return False
 
 
 async def _try_requests(store: Store, key: str) -> None:

@@ -2,13 +2,17 @@
 
 import pytest
 
+from support.permissions import GuardedBroker, creating, peer_of
 from support.tiered_world import TIERED, TOPIC, TieredWorld
 from tautolog.client.errors import Failed
 from tautolog.client.remote_restore.description import chain
 from tautolog.core.errors import ErrorCode
 from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.core.remote import keys, restores
 from tautolog.core.remote.segments import EpochStart, RemoteLog, RemoteSegment
+from tautolog.core.remote.sizes import CONFIG as SIZES
+from tautolog.sim.object_store import URL
 
 ID = bytes(range(16))
 HEX = ID.hex()
@@ -91,3 +95,23 @@ def test_chain_leaves_out_expired_segments_and_those_of_metadata_that_was_given_
     assert chain(0, 15, others + kept) == kept
     with pytest.raises(Failed, match="two segments of partition 0 have offset 25"):
         chain(0, 20, [segment(20, 30), segment(25, 40, 7)])
+
+
+def test_restore_needs_create_on_the_topic_and_the_sizes_need_describe_on_the_cluster():
+    world, alice = GuardedBroker(remote_storage_url=URL), peer_of("alice")
+    configs = [CreatableTopicConfig(*pair) for pair in (TIERED | {restores.CONFIG: HEX}).items()]
+    creation = CreateTopicsRequest([CreatableTopic(TOPIC, 1, 1, [], configs)], 5000, validate_only=True)
+    sizes, url = (
+        DescribeConfigsRequest([DescribeConfigsResource(4, "1", [name])]) for name in (SIZES, "remote.storage.url")
+    )
+
+    def allowed():
+        results = [
+            *world.ask_as(alice, creation, 7).topics,
+            *(world.ask_as(alice, one, 4).results[0] for one in (sizes, url)),
+        ]
+        return [not result.error_code for result in results]
+
+    assert allowed() == [False, False, False]
+    world.ask(creating("allow alice create topic events", "allow alice describe cluster"), 3)
+    assert allowed() == [True, True, False]
