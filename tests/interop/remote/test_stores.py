@@ -214,7 +214,7 @@ def test_real_server_refuses_a_wrong_secret_and_a_wrong_bucket_even_for_a_cluste
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("brokers", [1, 3])
+@pytest.mark.parametrize("brokers", [pytest.param(1, marks=pytest.mark.nightly), 3])
 def test_new_cluster_is_refused_in_one_sentence_if_the_store_does_not_answer(serve, tmp_path, brokers):
     with pytest.raises(StartError):
         serve(arguments=["--remote-storage", S3], brokers=brokers)
