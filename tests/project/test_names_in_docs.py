@@ -30,7 +30,7 @@ HEADERS = {
     "tautolog.original",
 }
 """Headers of records. They look like modules."""
-CONFIGS = {"tautolog.problems", "tautolog.owns.NAME"}
+CONFIGS = {"tautolog.problems", "tautolog.remote.bytes", "tautolog.owns.NAME"}
 """So do these broker configs."""
 
 
