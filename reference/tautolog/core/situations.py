@@ -36,6 +36,8 @@ class Situation(StrEnum):
     """A leader proposes to remove a follower that has not caught up in time."""
     BEHIND_LOG_START = "behind-log-start"
     """A follower drops its log, because its leader has deleted the records that come next."""
+    REMOTE_RESTART = "remote-restart"
+    """A replica drops its log, and continues at the end of the remote segments."""
     UNOPENED_LOG = "unopened-log"
     """A log cannot be opened, so its partition is set aside."""
     METADATA_TRUNCATION = "metadata-truncation"

@@ -8,13 +8,21 @@ from tautolog.core.records.batch import MAX_SEQUENCE
 from tautolog.sim.guarantees import Guarantee
 
 
+def _last_batches(replica: Replica) -> dict[int, Entry]:
+    """The last batch of each producer. A replica must also know those that only the object store has."""
+    first, start = replica.first, replica.start
+    if first >= start or start > replica.partition.remote.end_offset:
+        return replica.last_of
+    return {key: last for key, last in replica.committed.last_of.items() if first < last.end <= start} | replica.last_of
+
+
 class Sequences(Rule):
     """Compares each batch with the last one of its producer in the log."""
 
     def appending(self, replica: Replica, entry: Entry) -> None:
         """The epoch does not go back, and the sequence numbers continue."""
         batch = entry.batch
-        last = replica.last_of.get(batch.producer_id)
+        last = _last_batches(replica).get(batch.producer_id)
         if last is None or not self._is_known(replica, last):
             return
         what = f"producer {batch.producer_id} appends offset {entry.base} in epoch {batch.producer_epoch}"
@@ -33,7 +41,7 @@ class Sequences(Rule):
 
     def _continues_after_marker(self, replica: Replica, entry: Entry) -> None:
         batch = entry.batch
-        for earlier in reversed(replica.entries):
+        for earlier in reversed(replica.history(0, replica.end)):
             other = earlier.batch
             if other.producer_id == batch.producer_id and not other.is_control:
                 expected = other.last_sequence + 1 & MAX_SEQUENCE if other.producer_epoch == batch.producer_epoch else 0
@@ -48,7 +56,7 @@ class Sequences(Rule):
         """A replica forgets a producer only when it has expired."""
         for replica in node.replicas.values():
             known = replica.log.producers.producers
-            for producer_id, last in replica.last_of.items():
+            for producer_id, last in _last_batches(replica).items():
                 if producer_id not in known and self._is_known(replica, last):
                     text = f"producer {producer_id} is forgotten before producer.id.expiration.ms has passed"
                     replica.fail(text, Guarantee.NO_EARLY_EXPIRY)

@@ -46,6 +46,27 @@ def draw_store_faults(stream: Stream, mix: Mix, brokers: Sequence[str], *, after
             down_ms = stream.between(1, stream.pick([timeout // 4, 3 * timeout]))
             event, delay_us = stream.pick(_EVENTS), stream.below(stream.pick([1, 3000, 30_000]))
             yield Fault(at_ms, end, ("@node",), down_ms, on=event, skip=stream.below(4), delay_us=delay_us)
+    if Feature.TIERED_STORAGE in mix and len(brokers) > 1 and stream.below(2):
+        yield from _left_behind(stream, mix, brokers, after_ms + stream.between(100, timeout))
+
+
+def _left_behind(stream: Stream, mix: Mix, brokers: Sequence[str], at_ms: int) -> Iterator[Fault]:
+    """A broker misses records until only the store has them. It may fail while it drops its log, or have to lead soon afterwards."""
+    timeout = mix.timeout_ms
+    away_ms = stream.between(2 * timeout, 3 * timeout)
+    yield Fault(at_ms, stream.pick(["kill", "isolate"]), (stream.pick(brokers),), away_ms)
+    kind, target = stream.pick(
+        [
+            ("kill", "@node"),
+            ("power-off", "@node"),
+            ("write-error", "@node"),
+            ("remove-error", "@node"),
+            ("kill", "@other"),
+        ]
+    )
+    delay_us = stream.below(stream.pick([1, 3000, 30_000, 300_000]))
+    amount, for_ms = int(kind.endswith("-error")), stream.between(1, timeout)
+    yield Fault(at_ms, kind, (target,), for_ms, amount, on="remote-restart", skip=stream.below(3), delay_us=delay_us)
 
 
 def unfinished(store: SimStore, brokers: Sequence[Broker]) -> list[str]:

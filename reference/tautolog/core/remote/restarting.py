@@ -31,6 +31,7 @@ from tautolog.core.remote.cache import called_back, loading
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.tasks import Task
 from tautolog.core.runtime import Runtime
+from tautolog.core.situations import Situation
 from tautolog.core.slices import FILE, Work
 
 AGAIN_MS: Final = 500
@@ -127,6 +128,7 @@ class Restarts:
             return
         self._leave(partition)
         self._writing[partition], partition.cutting = None, True
+        self._runtime.reached.add(Situation.REMOTE_RESTART)
         old_end = log.end_offset
         if old_end >= offset:  # or after a crash, the files above `offset` could pass for those of the new log
             # All of it, because a later end must be searched in batches that may be damaged, and nobody can repair another history.
