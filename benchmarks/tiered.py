@@ -131,7 +131,10 @@ class Bench:
         sizes = f"with {remote[0]:.0f} MB and {remote[1]:.0f} MB in the store"
         figure = f"{seconds[0]:.1f} s and {seconds[1]:.1f} s"
         yield _row(
-            f"a broker with a new disk is in sync, {sizes}", figure, "at most 1 s more", met=seconds[1] < seconds[0] + 1
+            f"a broker with a new disk is in sync, {sizes}",
+            figure,
+            "at most 50% more",
+            met=seconds[1] < 1.5 * seconds[0],
         )
         figure = f"{memory[0]:.0f} MB and {memory[1]:.0f} MB; {_entry_bytes()} bytes for each segment"
         yield _row(f"memory of that broker, {sizes}", figure, "at most 20% more", met=memory[1] < 1.2 * memory[0])

@@ -14,7 +14,7 @@ from benchmarks.framework import OURS
 ROOT = Path(__file__).parents[2]
 EVIDENCE = (ROOT / "docs/explanation/evidence.md").read_text(encoding="utf-8")
 README = (ROOT / "README.md").read_text(encoding="utf-8")
-WORDS = {"Twelve": 12, "fifteen": 15, "Thirteen": 13, "Fourteen": 14, "Fifteen": 15, "Sixteen": 16, "Seventeen": 17}
+WORDS = {"Seventeen": 17, "seventeen": 17}
 
 
 def models():
