@@ -98,8 +98,10 @@ def inbox(server: postgresql_server.PostgresqlServer, kind: str) -> Callable[...
     async def measure(bootstrap: str, topic: str, group: str, messages: int) -> Speed:
         schema = server.schema()
         schema.ask("CREATE TABLE effects (key bytea, value bytea)")
-        worker = Worker(group, bootstrap=bootstrap, store=schema.url, guarantee="inbox")
-        watch = Watch(messages if kind == "batches" else messages // 10)
+        # Single handlers stop after a tenth of the messages, so they should not pay for fetching the others.
+        share, in_flight = (1, 10_000) if kind == "batches" else (10, 1000)
+        worker = Worker(group, bootstrap=bootstrap, store=schema.url, guarantee="inbox", in_flight=in_flight)
+        watch = Watch(messages // share)
 
         def count(number: int) -> None:
             if watch.count(number):

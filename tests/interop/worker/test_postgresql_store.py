@@ -12,6 +12,7 @@ from psycopg.rows import dict_row
 
 from support.postgresql_shop import INSERT, ORDERS, Shop
 from support.workers import Environment, running, until
+from tautolog.console import workers as console
 from tautolog.worker import Message, membership
 from tautolog.worker import running as runs_of_workers
 from tautolog.worker.store import (
@@ -305,6 +306,12 @@ def test_wrong_url_gets_a_reason_without_the_password(postgresql, run, url, prob
     with pytest.raises(StoreError, match=problem) as raised:
         run(open_store("postgresql://" + url.replace("PORT", str(postgresql.port)), "shop").open())
     assert "secret" not in f"{raised.value} {raised.value.__cause__}"
+
+
+def test_console_reads_the_reports_with_a_user_that_can_only_read(shop, run):
+    run(shop.store.report(WorkerStatus("host-7", waiting={"orders": 3})))
+    (report,) = console.reports(user_of(shop.schema, "IN ROLE pg_read_all_data"), ["billing", "shop"])
+    assert (report["group"], report["worker"], report["waiting"]) == ("shop", "host-7", {"orders": 3})
 
 
 def test_runs_share_the_connections_that_the_server_allows(shop, run, caplog, monkeypatch):
