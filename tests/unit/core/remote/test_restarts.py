@@ -13,6 +13,7 @@ from tautolog.core.messages.alter_partition_reassignments import (
 from tautolog.core.records.record import records
 from tautolog.core.remote import keys
 from tautolog.core.store_calls import Get
+from tautolog.net.fsck import Inspection
 
 IDEMPOTENT, ABORTING, COMMITTING = 1, 2, 3
 UNCLEAN = {"unclean.leader.election.enable": "true"}
@@ -233,6 +234,28 @@ def test_kill_during_a_restart_brings_no_old_record_back():
     process.start()
     assert world.run(20_000, log)
     assert 9 not in log().producers.producers
+
+
+def test_fsck_finds_nothing_in_logs_that_begin_at_the_remote_end(tmp_path):
+    def copy(disk, folder, target):
+        target.mkdir()
+        for name in disk.list(folder):
+            path = f"{folder}/{name}".strip("/")
+            if name.endswith("/"):
+                copy(disk, path, target / name)
+            else:
+                (target / name).write_bytes(disk.read(path, 0, disk.size(path)))
+
+    world, leader, follower = new_world()
+    world.stop(follower)
+    remote_end = write_history(world)[-1]
+    world.rejoins(follower)
+    for node_id in (leader, follower):
+        copy(world.processes[node_id].disk, "", tmp_path / str(node_id))
+        inspection = Inspection(tmp_path / str(node_id), node_id)
+        inspection.run()
+        assert inspection.findings == []
+        assert [(one.start_offset, one.end_offset) for one in inspection.partitions] == [(remote_end, remote_end + 3)]
 
 
 def test_snapshots_go_with_their_local_segments():
