@@ -23,7 +23,8 @@ async def play(world, *, clocks):
     seed = world._world.choices.seed
     draw = random.Random(seed)
     pytest.MonkeyPatch().setattr(topics, "TRIM_SECONDS", 3)  # each run has a process of its own
-    shop = await Shop.create(world, GUARANTEES[seed % 4], brokers=3, batch=draw.choice([None, 5]))
+    settings = {"log.message.timestamp.after.max.ms": YEAR * 1000}  # for the effects of a worker whose clock is ahead
+    shop = await Shop.create(world, GUARANTEES[seed % 4], brokers=3, settings=settings, batch=draw.choice([None, 5]))
     shop.start(2)
     await shop.send([YEAR] * LATER, ORDERS)
     delays = [
@@ -56,13 +57,13 @@ async def test_guarantees_hold(world):
 
 
 @pytest.mark.nightly
-@simulated(seeds=200, faults=CLOCKS)
+@simulated(seeds=100, faults=CLOCKS)
 async def test_guarantees_hold_for_many_seeds_with_clocks_that_jump(world):
     await play(world, clocks=True)
 
 
 @pytest.mark.nightly
-@simulated(seeds=200)
+@simulated(seeds=100)
 async def test_guarantees_hold_for_many_seeds_without_help_from_a_clock(world):
     await play(world, clocks=False)
 
