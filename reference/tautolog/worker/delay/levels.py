@@ -39,7 +39,7 @@ class Position(NamedTuple):
 
     head: int = 0
     tail: int = 0
-    count: int = 0
+    messages: int = 0
 
 
 class Place:
@@ -78,7 +78,7 @@ class Level:
         """The decoded messages at the head."""
         self.written: deque[range] = deque()
         """The offsets of the mover's own batches, until the tail has counted them."""
-        self._count = position.count
+        self._count = position.messages
 
     @property
     def position(self) -> Position:
@@ -93,7 +93,7 @@ class Level:
         """The number of messages in this level."""
         while self.written and self.written[0].start < self.tail.backlog.taken:
             self.written.popleft()
-        return self.position.count + sum(map(len, self.written))
+        return self.position.messages + sum(map(len, self.written))
 
     @property
     def leaves_at(self) -> int | None:
