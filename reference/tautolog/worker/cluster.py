@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import itertools
 import logging
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
@@ -74,7 +75,8 @@ class Cluster:
         self._bootstrap = [Address(host.strip("[]"), int(port)) for host, _, port in parts]
         self._answering: list[Address] = []
         self._deleted: set[bytes] = set()
-        self._connections: dict[tuple[Address, bool], Connection] = {}
+        self._connections: dict[tuple[Address, int], Connection] = {}
+        self._occupied: set[tuple[Address, int]] = set()  # by a request that waits at the broker
         self._warned: dict[str, float] = {}
 
     def close(self) -> None:
@@ -150,13 +152,18 @@ class Cluster:
             log.warning("%s", text)
 
     async def _ask(self, address: Address, api: Api, request: Message, wait: float | None = None) -> tuple[int, Any]:
-        key = address, bool(wait)
+        key = address, next(n for n in itertools.count(1) if (address, n) not in self._occupied) if wait else 0
         if key not in self._connections:
             self._connections[key] = Connection(address, self.settings)
         seconds = self.settings["request_timeout_ms"] / 1000
-        return await self._connections[key].ask(
-            api, request, min(seconds, ASK_SECONDS) if wait is None else seconds + wait
-        )
+        if wait:
+            self._occupied.add(key)
+        try:
+            return await self._connections[key].ask(
+                api, request, min(seconds, ASK_SECONDS) if wait is None else seconds + wait
+            )
+        finally:
+            self._occupied.discard(key)
 
     async def _offsets(
         self,

@@ -11,7 +11,7 @@ from aiokafka import AIOKafkaProducer
 
 from support.delays import DAY, DUE, WAIT, YEAR, Shop
 from tautolog.testing import simulated
-from tautolog.worker import Retry, connection, kafka, membership
+from tautolog.worker import Retry, Worker, connection, kafka, membership
 from tautolog.worker.delay import intake, topics
 
 LATEST = 0.8
@@ -154,11 +154,32 @@ async def message_that_a_crash_has_written_twice_runs_once(world, guarantee="inb
     assert shop.numbers == [0]
 
 
+async def idle_delayed_topics_do_not_hold_up_another(world):
+    names, late = ("orders", "idle", "also-idle"), []
+    cluster = await world.kafka(1, dict.fromkeys(names, 1))
+
+    async def note(order):
+        late.append(time.time() - int(order.headers[-1][1]) / 1000)
+
+    async def work():
+        worker = Worker("shop", bootstrap=cluster.bootstrap, store="memory:")
+        for topic in names:
+            worker.on(topic, delayed=True)(note)
+        await worker.run()
+
+    world.host("worker").run(work)
+    await asyncio.sleep(6)
+    await Shop(world, cluster, None).send([1] * 4, pause=1)
+    assert await world.until(lambda: len(late) == 4)
+    assert max(late) < LATEST, late
+
+
 QUICK = (
     messages_are_punctual_in_order_and_counted_and_their_records_are_deleted,
     wrong_clock_makes_no_message_early_and_holds_up_no_other,
     expired_messages_become_dead_letters_and_the_rest_of_their_batch_runs,
     message_that_a_crash_has_written_twice_runs_once,
+    idle_delayed_topics_do_not_hold_up_another,
 )
 
 
