@@ -66,7 +66,9 @@ class Retention(Rule):
             replica.fail(f"{text} are in the store", Guarantee.REMOTE_RECORDS)
         continues_remote = not log.segments and not replica.partition.leads
         needs_room = replica.node.broker.tiering._disk_is_full  # noqa: SLF001  # no effect shows it
-        return max(allowed, remote.end_offset if continues_remote or needs_room else remote.start_offset)
+        # A damaged segment that no replica can repair goes at once, because the store has a good copy.
+        early = continues_remote or needs_room or replica.disk.damaged
+        return max(allowed, remote.end_offset if early else remote.start_offset)
 
     def leading(self, replica: Replica) -> None:
         """The followers take the start that this replica had reached as a follower."""
