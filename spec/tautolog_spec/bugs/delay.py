@@ -42,7 +42,7 @@ BUGS: tuple[Bug, ...] = (
         model="delay",
         guarantee="due_once",
         bounds={"Worker": 1, "Message": 1, "Record": 3, "Time": 1},
-        steps=9,
+        steps=8,
         obligation="consecution release one_open_copy",
     ),
     Bug(

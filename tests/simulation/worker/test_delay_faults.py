@@ -6,11 +6,13 @@ import asyncio
 import random
 
 import pytest
+from aiokafka import TopicPartition
 
-from support.delays import YEAR, Shop
+from support.delays import DUE, YEAR, Shop
 from tautolog.sim.programs.injector import DEFAULT
 from tautolog.testing import simulated
 from tautolog.worker.delay import topics
+from tautolog.worker.delay.delays import Delays
 
 GUARANTEES = ["transactional", "inbox", "lease", "at-least-once"]
 CLOCKS = (*DEFAULT, "clock-forward", "clock-back", "clock-forward", "clock-back")
@@ -81,3 +83,16 @@ async def test_mover_that_was_paused_moves_nothing_again(world):
     shop.hosts[0].resume()
     await asyncio.sleep(40)
     assert await shop.effects() == list(range(5))
+
+
+@pytest.mark.nightly
+@simulated(seeds=4, faults=())
+async def test_two_movers_at_the_same_time_move_each_message_once(world):
+    move = Delays.move
+    pytest.MonkeyPatch().setattr(Delays, "move", lambda self, _: move(self, [TopicPartition(DUE, 0)]))
+    shop = await Shop.create(world)
+    shop.start(2)
+    await asyncio.sleep(5)
+    await shop.send([3.7] * 10, pause=0.7)
+    await asyncio.sleep(20)
+    assert sorted(await shop.effects()) == list(range(10))
