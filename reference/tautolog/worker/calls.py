@@ -16,6 +16,7 @@ from contextvars import copy_context
 from functools import partial
 from typing import Any
 
+from tautolog.worker.django_connections import call_and_tidy
 from tautolog.worker.message import CURRENT_RUN, Message, Outbox
 from tautolog.worker.steps import through
 from tautolog.worker.store import Revocable
@@ -129,7 +130,7 @@ async def _in_thread(
 ) -> object:
     def guarded() -> object:
         try:
-            return handler(argument)
+            return call_and_tidy(handler, argument)
         except BaseException as error:  # noqa: BLE001  # a future never ends with `StopIteration`, for example
             raise Failed(error) from None
 

@@ -26,8 +26,6 @@ def atomic(message: Message[Any], using: str = DEFAULT_DB_ALIAS) -> Iterator[Non
     if database.vendor != "postgresql":
         raise UsageError(f"Django's database {using} is {database.display_name}, but the store is PostgreSQL")
     parameters = database.get_connection_params()
-    connection.cursor_factory = parameters["cursor_factory"]
-    connection.adapt_like(parameters["context"])
     # Django sets these for the session. They must end with the transaction, because the next run may not use Django.
     settings = {"role": database.settings_dict["OPTIONS"].get("assume_role")}
     if database.timezone_name != connection.info.parameter_status("TimeZone"):
@@ -38,8 +36,15 @@ def atomic(message: Message[Any], using: str = DEFAULT_DB_ALIAS) -> Iterator[Non
     database.connection, database.autocommit = connection, False
     usual, connections[using] = connections[using], database
     try:
-        with transaction.atomic(using):
+        with connection.configured(parameters["context"], parameters["cursor_factory"]), transaction.atomic(using):
             yield
+            if (
+                database.needs_rollback
+            ):  # Django would do so in silence, and the message would be finished without its writes
+                raise transaction.TransactionManagementError(
+                    "all writes of the block are rolled back, because it has caught an error or called set_rollback(): "
+                    "put that part into a `with transaction.atomic():` of its own"
+                )
             if database.run_on_commit:
                 raise transaction.TransactionManagementError(
                     "on_commit() would never run, because the worker commits: use worker.send() for what follows"

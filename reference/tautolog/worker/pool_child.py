@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 from tautolog.processes import end_with_parent
 from tautolog.worker import tracing
 from tautolog.worker.dead_letters import reason
+from tautolog.worker.django_connections import call_and_tidy
 from tautolog.worker.errors import Reject, Retry
 from tautolog.worker.message import CURRENT_RUN, Headers, Message, Outbox, Record
 from tautolog.worker.sending import Outgoing, Sent
@@ -163,7 +164,7 @@ def _run(outbox: Outbox, handler: Callable[[Any], object], data: bytes) -> Answe
             from opentelemetry import context  # noqa: PLC0415  # it is optional
 
             context.attach(tracing.context_in(request.span))
-        _check(handler(request.messages if request.batch else request.messages[0]))
+        _check(call_and_tidy(handler, request.messages if request.batch else request.messages[0]))
     except BaseException as error:  # noqa: BLE001  # as in `calls.py`
         return Answer([], Failure.of(error))
     finally:

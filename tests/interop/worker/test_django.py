@@ -10,14 +10,16 @@ import pytest
 # Django can be configured only once, so it gets a process of its own.
 PROGRAM = """
 import asyncio, datetime, sys
-import django, pytest
+import django, psycopg, pytest
 from django.conf import settings
 from django.db import IntegrityError, connections, models, transaction
-from tautolog.worker import Message, UsageError
+from tautolog.worker import Message, TestClient, UsageError, Worker
 from tautolog.worker.django import atomic
 from tautolog.worker.store import Progress, open_store
 
-settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "unused"}}, USE_TZ=True)
+UNUSED = {"ENGINE": "django.db.backends.postgresql", "NAME": "unused"}
+OWN = UNUSED | {"OPTIONS": psycopg.conninfo.conninfo_to_dict(sys.argv[1])}
+settings.configure(DATABASES={"default": UNUSED, "own": OWN}, USE_TZ=True)
 django.setup()
 NOON = datetime.datetime(2026, 1, 1, 12, tzinfo=datetime.UTC)
 
@@ -37,7 +39,30 @@ def handler(message):
     with pytest.raises(transaction.TransactionManagementError, match="on_commit"), atomic(message):
         Entry.objects.create(id=2, data={}, time=NOON)
         transaction.on_commit(print)
+    with pytest.raises(transaction.TransactionManagementError, match="rolled back"), atomic(message):
+        Entry.objects.create(id=3, data={}, time=NOON)
+        with pytest.raises(IntegrityError):
+            Entry.objects.create(id=1, data={}, time=NOON)
+    assert message.transaction.execute("SELECT data FROM entries").fetchall() == [({"a": [1]},)]
     assert connections["default"].connection is None
+
+def own_connection():
+    # The database ends the connection that Django keeps in the thread of a handler.
+    worker = Worker("shop")
+
+    @worker.on("orders", retries=1)
+    def read(message):
+        with connections["own"].cursor() as cursor:
+            cursor.execute("SELECT pg_backend_pid()")
+            pids.append(cursor.fetchone()[0])
+
+    pids = []
+    with TestClient(worker) as client, psycopg.connect(sys.argv[1]) as administrator:
+        client.send_batch("orders", [1, 2], key="k")
+        administrator.execute("SELECT pg_terminate_backend(%s, 60000)", pids[:1])
+        client.send("orders", 3)
+    assert client.dead_letters == []
+    assert pids[0] == pids[1] != pids[2]
 
 async def main():
     message = Message("orders")
@@ -48,6 +73,7 @@ async def main():
         await asyncio.to_thread(handler, message)
 
 asyncio.run(main())
+own_connection()
 """
 
 
