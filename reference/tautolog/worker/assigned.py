@@ -206,7 +206,9 @@ class Assigned:
     def finish_with(self, offsets: Sequence[int], records: list[Record]) -> None:
         """Keep the records that the run of these messages has sent."""
         if records:
-            self.records[offsets[-1]] = [one._replace(batch=offsets) for one in records] if offsets[1:] else records
+            if offsets[1:]:
+                records = [one if one.batch else one._replace(batch=offsets) for one in records]
+            self.records[offsets[-1]] = records
             self.outbox_bytes += sum(record.size for record in records)
 
     def take_records(self, end: int) -> list[tuple[int, Record]]:

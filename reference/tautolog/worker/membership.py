@@ -87,7 +87,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         owner = f"{self._name}-{uuid.uuid4().hex[:8]}"  # a restarted worker is another owner of leases
         self._leases = Leases(retrying, owner) if options.guarantee in {"lease", "inbox"} else None
         self._transactions = (
-            Transactions(options.group, new_producer, retrying, self._fail, unbatched)
+            Transactions(options.group, new_producer, retrying, self._fail, self._refused, unbatched)
             if options.guarantee == "transactional"
             else None
         )
@@ -254,6 +254,12 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         partition.revoke()
         self.leave(CutOff(reason))
 
+    def _refused(self, partition: Assigned) -> None:
+        """Continue at the committed offsets after Kafka has refused a record. This worker is healthy, so it stays in the group."""
+        partition.lost = True
+        partition.revoke()
+        self._outdated.set()
+
     def _leave_if_assigned(self, partition: Assigned) -> None:
         """Join the group again if there was no rebalance: the lease is lost, but no other worker reads the partition."""
         if partition in self._partitions.values():
@@ -297,7 +303,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                 self._outdated.set()
 
     async def _open_again(self) -> None:
-        """Open the partitions again when the offsets of one have lost their meaning. The group needs no rebalance for this."""
+        """Open the partitions again when the work on one cannot continue. The group needs no rebalance for this."""
         while True:
             await self._outdated.wait()
             self._outdated.clear()

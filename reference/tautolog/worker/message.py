@@ -45,7 +45,7 @@ class Record(NamedTuple):
     Attributes:
         topic: The topic.
         fields: The arguments of aiokafka's `send`.
-        batch: The offsets of the messages whose run has sent it, if that was a batch.
+        batch: The offsets of the messages whose run has sent it, if that was a batch. A route names only the copied message.
         letter: Set if it is a dead letter.
 
     """

@@ -189,14 +189,15 @@ class Processor:
     ) -> list[Message]:
         """Make dead letters of the messages that must not run. Return those that are left: the others are due at once."""
         partition = job.partition
+        topic = partition.subscription.dead_letter
+        letters = {one.offset: DeadLetter(topic, attempt, one_line(why)) for one, why in reasons.items()}
+        await self._store.save(Progress(dead={partition.log: letters}), partition.held)
         left = []
         for message in messages:
-            if message in reasons:
-                why = one_line(reasons[message])
-                log.error("%s is a dead letter: %s", names([message]), why)
-                letter = DeadLetter(partition.subscription.dead_letter, attempt, why)
+            if letter := letters.get(message.offset):
+                log.error("%s is a dead letter: %s", names([message]), letter.reason)
                 partition.pending[message.offset] = Pending(letter=letter)
-                if not await self._write_dead_letter(partition, message):
+                if not await self._write_dead_letter(partition, message, saved=True):
                     continue
                 job.together = False  # its letter waits, and the handler must not get it
             left.append(message)
@@ -390,14 +391,15 @@ class Processor:
         except SendError as error:
             raise Failed(error) from None
 
-    async def _write_dead_letter(self, partition: Assigned, message: Message) -> list[Message]:
+    async def _write_dead_letter(self, partition: Assigned, message: Message, *, saved: bool = False) -> list[Message]:
         """Write the dead letter that is pending. If Kafka does not take it now, return the message, so that no task waits."""
         pending = partition.pending[message.offset]
         letter = pending.letter
         assert letter is not None
         if message.headers and (text := id_in_header(partition, message)):
             message.id = text
-        await self._store.save(Progress(dead={partition.log: {message.offset: letter}}), partition.held)
+        if not saved:
+            await self._store.save(Progress(dead={partition.log: {message.offset: letter}}), partition.held)
         try:
             if self._guarantee == "transactional":
                 await self._ids.give_back(partition, message)

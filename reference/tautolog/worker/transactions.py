@@ -1,6 +1,7 @@
 """The guarantee "transactional": the records that handlers send are committed in one transaction with the offset of their messages.
 
-If Kafka refuses a record, for example because it is too large, its message becomes a dead letter. A batch is split first.
+If Kafka refuses a record, for example because it is too large, its message becomes a dead letter. A batch is split first,
+unless the record names its message.
 A dead letter that Kafka refuses gets a smaller form. If only several records together are too large, they are sent one by one.
 
 Each partition has its own transactional producer, because its id fences earlier owners: when a worker opens the partition, Kafka
@@ -16,6 +17,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
+from itertools import chain, repeat
 
 from aiokafka import AIOKafkaProducer, TopicPartition
 from aiokafka.errors import KafkaError, MessageSizeTooLargeError, UnknownError, UnknownTopicOrPartitionError
@@ -23,9 +25,10 @@ from aiokafka.structs import OffsetAndMetadata
 
 from tautolog.worker import kafka
 from tautolog.worker.assigned import Assigned
-from tautolog.worker.dead_letters import UNKNOWN_SECONDS, UNKNOWN_TRIES, may_be_refusal, reason
+from tautolog.worker.dead_letters import UNKNOWN_SECONDS, UNKNOWN_TRIES, may_be_refusal, one_line
 from tautolog.worker.message import Record
-from tautolog.worker.store import DeadLetter, Progress
+from tautolog.worker.refusals import DENIED, describe
+from tautolog.worker.store import DeadLetter, Form, Progress
 from tautolog.worker.store.retrying import RetryingStore
 
 log = logging.getLogger("tautolog.worker")
@@ -34,13 +37,19 @@ TRANSACTION_SECONDS = 60.0
 """Kafka aborts a transaction after this time."""
 FAILED = (KafkaError, TimeoutError, AssertionError)
 """Errors of a failed transaction. aiokafka asserts that a partition exists."""
+ANSWER_SECONDS = 2.0
+"""How long a failed transaction waits for the answers to its other records."""
+
+Records = Sequence[tuple[int, Record]]
+"""The records of a transaction, with the offsets of their messages."""
 
 
 class Transactions:
     """The transactions of one worker. `failed` is called with a partition and the reason if its transaction cannot be committed.
 
+    `refused` is called instead if the cause was a record, and the next transaction will not have it.
     `new_producer` returns a producer with a transactional id.
-    `unbatched` has the topics that refuse the producer's batches. The caller keeps it, because a refusal ends the membership.
+    `unbatched` has the topics that refuse the producer's batches. The caller keeps it for the next membership.
     """
 
     def __init__(
@@ -49,6 +58,7 @@ class Transactions:
         new_producer: Callable[[str], AIOKafkaProducer],
         store: RetryingStore,
         failed: Callable[[Assigned, str], None],
+        refused: Callable[[Assigned], None],
         unbatched: set[str],
     ) -> None:
         self._unbatched = unbatched
@@ -56,6 +66,7 @@ class Transactions:
         self._new_producer = new_producer
         self._store = store
         self._failed = failed
+        self._refused = refused
         self._producers: dict[TopicPartition, AIOKafkaProducer] = {}
 
     async def open(self, partitions: Collection[TopicPartition]) -> None:
@@ -104,20 +115,35 @@ class Transactions:
                 await producer.send_offsets_to_transaction(committed, self._group)
                 await producer.commit_transaction()
         except FAILED as error:
-            if may_be_refusal(error):
-                with contextlib.suppress(*FAILED):  # then the next transaction finds the record
-                    async with asyncio.timeout(TRANSACTION_SECONDS):
-                        if not await self._give_up_refused(partition, records):
-                            self._stop_batching(records, sent)
-            self._failed(partition, f"the transaction of {partition} failed: {str(error) or type(error).__name__}")
+            await self._recover(partition, records, error, await _outcomes(sent))
             return False
         partition.committed = offset
         return True
 
-    def _stop_batching(self, records: Sequence[tuple[int, Record]], sent: Sequence[asyncio.Future[object]]) -> None:
-        """Note the topics that have refused a batch as too large, although they accept each of its records."""
-        for (_, record), answer in zip(records, sent, strict=False):
-            error = answer.exception() if answer.done() and not answer.cancelled() else None
+    async def _recover(
+        self, partition: Assigned, records: Records, error: BaseException, outcomes: Sequence[BaseException | None]
+    ) -> None:
+        """End the work on a partition whose transaction has failed. `outcomes` belong to the first records."""
+        # A denied or refused record also makes others fail, with errors that name no cause.
+        causes = [one for one in (error, *outcomes) if one and (isinstance(one, DENIED) or may_be_refusal(one))]
+        cause = next((one for one in causes if isinstance(one, DENIED)), causes[0] if causes else error)
+        if may_be_refusal(cause):
+            decided: set[int] = set()
+            with contextlib.suppress(*FAILED):  # then the next transaction finds the record
+                async with asyncio.timeout(TRANSACTION_SECONDS):
+                    await self._give_up_refused(partition, records, outcomes, decided)
+                if not decided and self._stop_batching(records, outcomes):
+                    self._refused(partition)
+                    return
+            if decided:
+                self._refused(partition)
+                return
+        self._failed(partition, f"the transaction of {partition} failed: {describe(cause)}")
+
+    def _stop_batching(self, records: Records, outcomes: Sequence[BaseException | None]) -> bool:
+        """Note the topics that have refused a batch as too large, although they accept each of its records. Return whether one is new."""
+        before = len(self._unbatched)
+        for (_, record), error in zip(records, outcomes, strict=False):
             if isinstance(error, MessageSizeTooLargeError) and record.topic not in self._unbatched:
                 self._unbatched.add(record.topic)
                 log.warning(
@@ -125,30 +151,39 @@ class Transactions:
                     "set max_batch_size below its max.message.bytes",
                     record.topic,
                 )
+        return len(self._unbatched) > before
 
-    async def _give_up_refused(self, partition: Assigned, records: Sequence[tuple[int, Record]]) -> bool:
-        """Find the records that Kafka refuses, and store what the next owner does with their messages. Return whether there is one.
+    async def _give_up_refused(
+        self, partition: Assigned, records: Records, outcomes: Sequence[BaseException | None], decided: set[int]
+    ) -> None:
+        """Find the records that Kafka refuses, store what the next owner does with their messages, and add these to `decided`.
 
         The records are sent one by one, because Kafka refuses a batch as a whole. The next owner aborts their transaction.
+        One that Kafka has not judged is left out if it has taken a larger one of its kind. At worst the next transaction finds it.
         """
         producer: AIOKafkaProducer | None = None
-        decided = set()
-        for offset, record in records:
-            for tries in range(1, 0 if offset in decided else UNKNOWN_TRIES + 1):
+        largest: dict[tuple[str, bool], int] = {}
+        for (last, record), outcome in zip(records, chain(outcomes, repeat(TimeoutError())), strict=False):
+            kind, size = (record.topic, record.fields.get("key") is None), record.size
+            offset = record.batch[0] if len(record.batch) == 1 else last
+            if offset in decided or (outcome and not may_be_refusal(outcome) and size <= largest.get(kind, -1)):
+                continue
+            error = None
+            for tries in range(1, UNKNOWN_TRIES + 1 if outcome else 0):
                 producer = producer or await self._begin_anew(partition.topic_partition)
-                try:
-                    await producer.send_and_wait(record.topic, **record.fields)
-                except KafkaError as error:
-                    if not may_be_refusal(error):
-                        raise
-                    producer = None  # its sequence numbers have a gap
-                    if isinstance(error, UnknownError) and tries < UNKNOWN_TRIES:
-                        await asyncio.sleep(UNKNOWN_SECONDS)
-                        continue
-                    decided.add(offset)
-                    await self._store.save(_after_refusal(partition, offset, record, error), partition.held)
-                break
-        return bool(decided)
+                if not (error := await _refusal(producer, record)):
+                    break
+                producer = None  # its sequence numbers have a gap
+                if not isinstance(error, UnknownError) or tries == UNKNOWN_TRIES:
+                    break
+                await asyncio.sleep(UNKNOWN_SECONDS)
+            if error is None:
+                largest[kind] = max(size, largest.get(kind, -1))
+            elif record.letter and record.letter.form == Form.PLACE_ONLY:
+                raise error  # it has no smaller form
+            else:
+                await self._store.save(_after_refusal(partition, offset, record, error), partition.held)
+                decided.add(offset)
 
     async def _begin_anew(self, partition: TopicPartition) -> AIOKafkaProducer:
         await kafka.close(self._producers.pop(partition).stop)
@@ -157,15 +192,41 @@ class Transactions:
         return self._producers[partition]
 
 
+async def _outcomes(sent: Sequence[asyncio.Future[object]]) -> list[BaseException | None]:
+    """The error of each sent record, or None if Kafka has taken it."""
+    if waiting := [answer for answer in sent if not answer.done()]:
+        await asyncio.wait(waiting, timeout=ANSWER_SECONDS)
+    return [answer.exception() if answer.done() and not answer.cancelled() else TimeoutError() for answer in sent]
+
+
+async def _refusal(producer: AIOKafkaProducer, record: Record) -> KafkaError | None:
+    try:
+        await producer.send_and_wait(record.topic, **record.fields)
+    except KafkaError as error:
+        if not may_be_refusal(error):
+            raise
+        return error
+    return None
+
+
 def _after_refusal(partition: Assigned, offset: int, record: Record, error: KafkaError) -> Progress:
-    if record.batch:  # messages with a failed run are resumed one by one
+    if len(record.batch) > 1:  # messages with a failed run are resumed one by one
         return Progress(attempts={partition.log: dict.fromkeys(record.batch, 1)})
+    place = f"{partition} offset {offset}"
     if record.letter:
+        log.warning("the dead letter of %s is made smaller: %s", place, describe(error))
         return Progress(dead={partition.log: {offset: record.letter.smaller()}})
-    return Progress(dead={partition.log: {offset: DeadLetter(partition.subscription.dead_letter, 1, reason(error))}})
+    why = describe(error)
+    if isinstance(error, MessageSizeTooLargeError):
+        why += "; raise its max.message.bytes"
+    elif record.fields.get("key") is None:
+        why += "; it has no key, which a compacted topic needs"
+    why = one_line(f"topic {record.topic} refuses a record of {record.size} bytes: {why}")
+    log.error("%s is a dead letter: %s", place, why)
+    return Progress(dead={partition.log: {offset: DeadLetter(partition.subscription.dead_letter, 1, why)}})
 
 
-async def _check_destinations(producer: AIOKafkaProducer, records: Sequence[tuple[int, Record]]) -> None:
+async def _check_destinations(producer: AIOKafkaProducer, records: Records) -> None:
     """Fail if a topic or a partition is missing. In an open transaction, this wait would stop the readers of the other topics."""
     for topic, index in dict.fromkeys((one.topic, one.fields.get("partition")) for _, one in records):
         try:

@@ -17,7 +17,6 @@ from confluent_kafka import Producer
 
 from support.workers import QUICK, Environment, running, until
 from tautolog.worker import kafka
-from tautolog.worker import running as worker_running
 from tautolog.worker.routes.copying import worker_for
 from tautolog.worker.routes.file import parse
 
@@ -83,22 +82,27 @@ def test_delayed_record_is_copied_at_its_time_also_through_a_second_route(bootst
 
 
 @pytest.mark.slow
-def test_no_target_gets_a_record_that_one_of_them_refuses(bootstrap, run, monkeypatch):
-    monkeypatch.setattr(worker_running, "REJOIN_SECONDS", 0.1)
+def test_no_target_gets_a_record_that_one_of_them_refuses_and_the_others_do_not_wait(bootstrap, run, caplog):
     env = Environment(bootstrap)
     wide, narrow = f"{env.topic}-wide", f"{env.topic}-narrow"
+    large, past = bytes(30_000), {"tautolog.deliver_at": "2020-01-01T00:00:00Z"}
 
     async def scenario():
         await env.create()
         async with kafka.Admin(bootstrap, {}) as admin:
             await admin.create_topics([NewTopic(narrow, 1, 1, topic_configs={"max.message.bytes": "20000"})])
-        send(env, {"value": b"before"}, {"value": bytes(30_000)}, {"value": b"after"})
+        send(env, *({"value": value} for value in (b"before", large, b"between", large, b"after")))
+        send(env, *({"value": value, "headers": past} for value in (large, b"delayed")))
         async with running(router(env, {"everything": True, "to": [wide, narrow]})):
-            await until(lambda: all_committed(env, 3))
-        topics = {wide: 2, narrow: 2, f"{env.topic}.dead": 1}
-        return [[one.value for one in await env.read(name, count, **COMMITTED)] for name, count in topics.items()]
+            topics = {wide: 4, narrow: 4, f"{env.topic}.dead": 3}
+            return [await env.read(name, count, **COMMITTED) for name, count in topics.items()]
 
-    assert run(scenario()) == [[b"before", b"after"], [b"before", b"after"], [bytes(30_000)]]
+    *copies, letters = run(scenario())
+    assert [[one.value for one in its] for its in copies] == [[b"before", b"between", b"after", b"delayed"]] * 2
+    about = [dict(one.headers) for one in letters]
+    assert [one["__dlq.errors.offset"] for one in about] == [b"1", b"3", b"5"]
+    assert all(one["__dlq.errors.message"].startswith(f"topic {narrow} refuses".encode()) for one in about)
+    assert "joining the group again" not in caplog.text
 
 
 @pytest.mark.nightly

@@ -7,14 +7,27 @@ from types import SimpleNamespace
 
 import pytest
 from aiokafka import TopicPartition
-from aiokafka.errors import KafkaConnectionError, MessageSizeTooLargeError, ProducerFenced, UnknownTopicOrPartitionError
+from aiokafka.errors import (
+    InvalidTxnState,
+    KafkaConnectionError,
+    MessageSizeTooLargeError,
+    ProducerFenced,
+    TopicAuthorizationFailedError,
+    UnknownTopicOrPartitionError,
+)
 
 from tautolog.worker.assigned import Assigned
 from tautolog.worker.message import Record
-from tautolog.worker.store.base import Known
+from tautolog.worker.store.base import DeadLetter, Form, Known
 from tautolog.worker.transactions import Transactions
 
 PLACE = TopicPartition("orders", 0)
+STAYS = "the worker stays in its group"
+ANSWERS = {
+    "invoices": MessageSizeTooLargeError(),
+    "allowed": InvalidTxnState(),
+    "secret": TopicAuthorizationFailedError("secret"),
+}
 
 
 class Producer:
@@ -30,7 +43,7 @@ class Producer:
         pass
 
     async def partitions_for(self, topic):
-        if topic != "invoices":
+        if topic not in ANSWERS:
             raise UnknownTopicOrPartitionError
         return {0}
 
@@ -40,14 +53,14 @@ class Producer:
 
     async def send(self, topic):
         answer = asyncio.get_running_loop().create_future()
-        answer.set_exception(MessageSizeTooLargeError())
+        answer.set_exception(ANSWERS[topic])
         return answer
 
     async def send_and_wait(self, topic):
         raise MessageSizeTooLargeError
 
 
-def fail_to_commit(record, *errors):
+def fail_to_commit(record, *errors, before=()):
     """Return the saved progress and the reasons of the failures. Each error belongs to one producer."""
     producers = map(Producer, errors)
     saved, failed = [], []
@@ -57,11 +70,16 @@ def fail_to_commit(record, *errors):
 
     async def scenario():
         transactions = Transactions(
-            "g", lambda _: next(producers), SimpleNamespace(save=save), lambda _, reason: failed.append(reason), set()
+            "g",
+            lambda _: next(producers),
+            SimpleNamespace(save=save),
+            lambda _, reason: failed.append(reason),
+            lambda _: failed.append(STAYS),
+            set(),
         )
         await transactions.open([PLACE])
         partition = Assigned(PLACE, "orders:0", SimpleNamespace(dead_letter="dead"), 0, Known(), {})
-        partition.records[0] = [record]
+        partition.records[0] = [*before, record]
         return await transactions.commit({partition: 1})
 
     assert asyncio.run(scenario()) is False
@@ -71,7 +89,7 @@ def fail_to_commit(record, *errors):
 @pytest.mark.parametrize("error", [None, ProducerFenced(), KafkaConnectionError()])
 def test_worker_continues_if_the_refused_record_cannot_be_found_now(error):
     saved, failed = fail_to_commit(Record("invoices", {}), None, error)
-    assert len(failed) == 1, "the worker joins the group again"
+    assert [reason == STAYS for reason in failed] == [error is None]
     assert [list(progress.dead["orders:0"]) for progress in saved] == ([] if error else [[0]])
 
 
@@ -86,6 +104,17 @@ def test_no_transaction_begins_if_a_destination_is_missing(record, reason):
     saved, failed = fail_to_commit(record, RuntimeError("the transaction began"))
     assert saved == []
     assert failed[0].endswith(reason)
+
+
+def test_missing_permission_is_named_although_another_record_fails_first():
+    _, (failed,) = fail_to_commit(Record("secret", {}), None, before=[Record("allowed", {})])
+    assert "permission denied for the topic secret" in failed
+
+
+def test_smallest_dead_letter_is_not_tried_again_at_once():
+    letter = DeadLetter("invoices", 1, "why", Form.PLACE_ONLY)
+    _, (failed,) = fail_to_commit(Record("invoices", {}, letter=letter), None, None)
+    assert "MessageSizeTooLargeError" in failed
 
 
 def test_timeout_has_a_reason():

@@ -31,16 +31,17 @@ def worker_for(routes: Routes, **settings: Any) -> Worker:
 async def _find_targets(router: Router, messages: list[Message], proceed: Proceed) -> None:
     """This is a step before the handler, because a step can refuse single messages of a batch."""
     for message in messages:
-        message.data = router.targets(message)
-    if reasons := {message: "no route takes this record" for message in messages if message.data is None}:
+        message.data = router.targets(message), (message.offset,)  # the handler sees no offsets of the due topic
+    if reasons := {message: "no route takes this record" for message in messages if message.data[0] is None}:
         raise Unfit(reasons)
     await proceed()
 
 
 async def _copy(messages: list[Message]) -> None:
     for message in messages:
-        for target in message.data:
-            message.transaction.add(Record(target, _fields(message)))
+        targets, own_offset = message.data
+        for target in targets:
+            message.transaction.add(Record(target, _fields(message), own_offset))
 
 
 def _fields(message: Message) -> dict[str, Any]:
