@@ -31,6 +31,7 @@ from tautolog.worker.membership import Membership
 from tautolog.worker.metrics import serving
 from tautolog.worker.options import Options
 from tautolog.worker.refusals import RefusedError, describe, topic_error
+from tautolog.worker.routes.targets import shape_of
 from tautolog.worker.status import name_of
 from tautolog.worker.store import Store, StoreError, StoreUnavailable, open_store, without_login
 from tautolog.worker.threads import HandlerThreads
@@ -163,7 +164,7 @@ async def open_worker_store(options: Options) -> Store:
 
 
 async def prepare_topics(options: Options) -> None:
-    """Check the topics, and create missing ones for dead letters and routes. Each has as many partitions as the topic of its messages."""
+    """Check the topics, and create missing ones for dead letters and routes. Each has as many partitions as its source."""
     written = {name: ("target", one.topic) for one in options.subscriptions.values() for name in one.targets}
     written |= {one.dead_letter: ("dead-letter topic", one.topic) for one in options.subscriptions.values()}
     admin = kafka.Admin(options.bootstrap, options.kafka)  # it checks the settings for TLS and SASL
@@ -177,10 +178,16 @@ async def prepare_topics(options: Options) -> None:
         if code != ErrorCode.INVALID_TOPIC_EXCEPTION:  # the attempt to create it gives the better text
             raise topic_error(code, name)
     if missing := {name: use for name, use in written.items() if name not in cluster.topics}:
+        with contextlib.closing(cluster):
+            shapes = {
+                name: await shape_of(name, options.subscriptions, cluster)
+                for name in missing
+                if missing[name][0] == "target"
+            }
         async with admin:
             for name, (kind, topic) in missing.items():
                 partitions = len(cluster.topics[topic].leaders) if topic in cluster.topics else 1
-                await admin.provide(kind, name, partitions)
+                await admin.provide(kind, name, *shapes.get(name, (partitions, {})))
     for name in options.subscriptions:
         if name in cluster.missing and name not in written:
             log.warning("topic %s does not exist: the worker waits for it", name)

@@ -30,6 +30,8 @@ LOOK_SECONDS = 1.0
 """A message that is early looks at the clock this often, because the clock may jump."""
 WARN_SECONDS = 60.0
 _NUMBER = re.compile(rb"\s*(\d{1,30})(?:\.(\d*))?\s*")
+_ZONE_NAME = re.compile(r"\[[\w/+:-]{1,60}\]\Z")
+"""Java's `ZonedDateTime` and JavaScript's `Temporal` write it after the offset, which already gives the time."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
 
@@ -44,6 +46,8 @@ def parse(name: str, value: bytes | None) -> int:
 
     >>> [parse("at", text) for text in (b"1798300800000", b"1798300799999.5", b"2026-12-26T17:00:00+01:00")]
     [1798300800000, 1798300800000, 1798300800000]
+    >>> parse("at", b"2026-12-26T17:00+01:00[Europe/Berlin]")
+    1798300800000
     """
     value = value or b""
     if number := _NUMBER.fullmatch(value):
@@ -53,7 +57,7 @@ def parse(name: str, value: bytes | None) -> int:
         problem = f"is too {'small' if found < PLAUSIBLE_MS.start else 'great'} for milliseconds since 1970"
     else:
         try:
-            moment = datetime.fromisoformat(value.decode().strip())
+            moment = datetime.fromisoformat(_ZONE_NAME.sub("", value.decode().strip()))
         except ValueError:
             problem = "is neither milliseconds since 1970 in decimal digits nor a time in ISO 8601"
         else:

@@ -11,6 +11,7 @@ import time
 from collections import Counter
 
 import pytest
+from aiokafka import AIOKafkaProducer
 from aiokafka.admin import NewTopic
 from aiokafka.partitioner import murmur2
 from confluent_kafka import Producer
@@ -19,6 +20,7 @@ from support.workers import QUICK, Environment, running, until
 from tautolog.worker import kafka
 from tautolog.worker.routes.copying import worker_for
 from tautolog.worker.routes.file import parse
+from tautolog.worker.store.retrying import RetryingStore
 
 COMMITTED = {"isolation_level": "read_committed"}
 
@@ -103,6 +105,44 @@ def test_no_target_gets_a_record_that_one_of_them_refuses_and_the_others_do_not_
     assert [one["__dlq.errors.offset"] for one in about] == [b"1", b"3", b"5"]
     assert all(one["__dlq.errors.message"].startswith(f"topic {narrow} refuses".encode()) for one in about)
     assert "joining the group again" not in caplog.text
+
+
+def test_created_target_takes_what_its_source_takes_also_through_a_second_route(bootstrap, run):
+    env = Environment(bootstrap)
+    middle, last = f"{env.topic}-middle", f"{env.topic}-last"
+    worker = router(env, {"from": middle, "everything": True, "to": last}, {"everything": True, "to": middle})
+
+    async def scenario():
+        async with kafka.Admin(bootstrap, {}) as admin:
+            await admin.create_topic(env.topic, 3, {"max.message.bytes": "3000000"})
+            async with (
+                running(worker),
+                AIOKafkaProducer(bootstrap_servers=bootstrap, max_request_size=2**22) as producer,
+            ):
+                await producer.send_and_wait(env.topic, bytes(2_000_000))
+                await until(lambda: all_committed(env, 1))
+                assert len(await producer.partitions_for(last)) == 3
+                return await env.read(last, 1, **COMMITTED)
+
+    assert [len(one.value) for one in run(scenario())] == [2_000_000]
+
+
+def test_records_without_a_route_share_their_write_to_the_store(bootstrap, run, monkeypatch):
+    env, save, writes = Environment(bootstrap), RetryingStore.save, []
+
+    def counted(self, progress, held):
+        writes.extend(progress.dead)
+        return save(self, progress, held)
+
+    async def scenario():
+        await env.create()
+        send(env, *[{"value": b"stray"}] * 100)
+        async with running(router(env, {"key": "another", "to": []})):
+            return await env.read(f"{env.topic}.dead", 100, **COMMITTED)
+
+    monkeypatch.setattr(RetryingStore, "save", counted)
+    assert len(run(scenario())) == 100
+    assert 0 < len(writes) < 10
 
 
 @pytest.mark.nightly

@@ -71,7 +71,7 @@ async def prepare(names: Names, cluster: Cluster, admin: kafka.Admin) -> int:
     if names.wait not in cluster.topics or names.due not in cluster.topics:
         await _create(names, cluster, admin)
     for _ in range(LOOKS):
-        found = {name: await _configs(cluster, name) for name in (names.wait, names.due) if name in cluster.topics}
+        found = {name: await configs_of(cluster, name) for name in (names.wait, names.due) if name in cluster.topics}
         if names.wait in found and names.due in found and None not in found.values():
             break
         await asyncio.sleep(LOOK_SECONDS)
@@ -98,7 +98,7 @@ def _check_permissions(names: Names, cluster: Cluster) -> None:
 
 async def _create(names: Names, cluster: Cluster, admin: kafka.Admin) -> None:
     source = cluster.topics.get(names.source)
-    size = int((await _configs(cluster, names.source) or {}).get(SIZE, DEFAULT_BYTES)) if source else DEFAULT_BYTES
+    size = int((await configs_of(cluster, names.source) or {}).get(SIZE, DEFAULT_BYTES)) if source else DEFAULT_BYTES
     size = min(size + ENVELOPE_BYTES, kafka.MAX_REQUEST_BYTES)
     configs = {**NEEDED, SIZE: str(size), "segment.bytes": str(max(SEGMENT_BYTES, size))}
     configs["message.timestamp.type"] = "LogAppendTime"  # a broker refuses the time of a clock that is far ahead
@@ -110,7 +110,7 @@ async def _create(names: Names, cluster: Cluster, admin: kafka.Admin) -> None:
             await admin.provide(f"{kind} topic", name, count, configs)
 
 
-async def _configs(cluster: Cluster, name: str) -> dict[str, str] | None:
+async def configs_of(cluster: Cluster, name: str) -> dict[str, str] | None:
     """The configs of a topic. They are empty if this worker may not read them, and None if the broker does not know it yet."""
     request = DescribeConfigsRequest([DescribeConfigsResource(TOPIC, name, [*NEEDED, SIZE])])
     node = cluster.leader(TopicPartition(name, 0)).node

@@ -10,6 +10,7 @@ from typing import Any
 
 import attrs
 
+from tautolog.worker.delay.topics import names_of
 from tautolog.worker.errors import UsageError
 from tautolog.worker.message import is_topic_name
 from tautolog.worker.routes.rules import Equal, Field, Pattern, Route, words
@@ -17,6 +18,7 @@ from tautolog_files import UnreadableError, read_toml
 
 CONDITIONS = ("key", "key_pattern", "headers", "header_patterns")
 WITHOUT_CONDITIONS = ("everything", "otherwise")
+INTERNAL = ("__consumer_offsets", "__transaction_state", "__share_group_state")
 
 
 @attrs.frozen
@@ -62,6 +64,7 @@ def parse(document: Mapping[str, Any]) -> Routes:
         except UsageError as error:
             raise UsageError(f"route {number}: {error}") from None
     found = Routes(group, tuple(routes))
+    _refuse_reserved(found)
     _refuse_circles(found.targets)
     return found
 
@@ -145,6 +148,19 @@ def _refuse_unknown(table: Mapping[str, Any], known: Collection[str]) -> None:
             close = difflib.get_close_matches(name.lower(), known, 1)
             hint = f"did you mean {close[0]}?" if close else f"choose from {', '.join(known)}"
             raise UsageError(f"{name!r} is unknown: {hint}")
+
+
+def _refuse_reserved(routes: Routes) -> None:
+    delayed = {name: source for source in routes.targets for name in names_of(routes.group, source)[1:]}
+    for number, route in enumerate(routes.routes, 1):
+        for name in (route.source, *route.targets):
+            if name in delayed:
+                raise UsageError(
+                    f"route {number}: {name} has the delayed records of {delayed[name]}: name another topic"
+                )
+        for name in route.targets:
+            if name in INTERNAL:
+                raise UsageError(f"route {number}: only brokers may write to {name}: name another target")
 
 
 def _refuse_circles(targets: Mapping[str, list[str]]) -> None:
