@@ -100,9 +100,14 @@ def has_expired(upload: Variable) -> Formula:
     return forall(Offset, Epoch, lambda o, w: content(upload, o, w) >> expired(o))
 
 
+def is_current(upload: Variable) -> Formula:
+    """The leader epoch of the upload has not ended."""
+    return exists(Epoch, lambda e: started(upload, e) & current(e))
+
+
 def may_be_published(upload: Variable) -> Formula:
     """A request for the upload is in flight, and its epoch has not ended."""
-    return requested(upload) & exists(Epoch, lambda e: started(upload, e) & current(e))
+    return requested(upload) & is_current(upload)
 
 
 def can_lead(chosen: Variable, epoch: Variable) -> tuple[Formula, ...]:
@@ -259,12 +264,15 @@ def overwrite_object(upload: Variable, other: Variable, first: Variable) -> Step
 
 @action(Upload)
 def request_publication(upload: Variable) -> Step:
-    """The store has confirmed the object, and the leader asks the controller to publish it."""
+    """The store has confirmed the object, and the leader asks the controller to publish it.
+
+    A deposed leader may ask although the object is gone, because it does not know what its successor has deleted.
+    """
     return Step(
         requires=(
             sent(upload),
-            forall(Offset, Epoch, lambda o, w: content(upload, o, w).iff(stored(upload, o, w))),
-            ~deleting(upload),
+            is_current(upload) >> forall(Offset, Epoch, lambda o, w: content(upload, o, w).iff(stored(upload, o, w))),
+            is_current(upload) >> ~deleting(upload),
         ),
         updates=(requested.insert(upload),),
     )
@@ -463,9 +471,9 @@ LEMMAS = (
             Upload,
             Offset,
             Epoch,
-            lambda u, o, w: (requested(u) & ~deleting(u)) >> content(u, o, w).iff(stored(u, o, w)),
+            lambda u, o, w: (may_be_published(u) & ~deleting(u)) >> content(u, o, w).iff(stored(u, o, w)),
         ),
-        meaning="The object of a request exists, until a broker deletes it.",
+        meaning="The object of a request that can still succeed exists, until a broker deletes it.",
     ),
     auxiliary(
         "deleted_is_dead",
@@ -512,7 +520,7 @@ MODEL = Model(
         ),
     ),
     configurations=(
-        Configuration({"Replica": 2, "Offset": 1, "Epoch": 2, "Upload": 1}, distinct=8_999, depth=25, symmetric=True),
+        Configuration({"Replica": 2, "Offset": 1, "Epoch": 2, "Upload": 1}, distinct=9_421, depth=25, symmetric=True),
     ),
     redundant={
         "leave_isr requires in_sync(replica)": "to leave twice would change nothing",
