@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from typing import Any, TypeVar
 
 from aiokafka import AIOKafkaProducer
-from aiokafka.errors import KafkaError, UnknownError
+from aiokafka.errors import KafkaError, MessageSizeTooLargeError, UnknownError
 
 from tautolog.worker import kafka
 from tautolog.worker.cluster import WARN_SECONDS, Cluster
@@ -36,6 +36,8 @@ FIRST_DELAY, LONGEST_DELAY = 0.1, 2.0
 """The delay before failed records are sent again grows from the first to the second."""
 
 Failures = list[tuple[Record, KafkaError]]
+Settled = Callable[[Record, SendError | None], None]
+"""Gets a record when Kafka has acknowledged it, or has refused it with this error."""
 Result = TypeVar("Result")
 
 
@@ -111,14 +113,24 @@ class Sender:
         self._looks: dict[str, asyncio.Task[bool]] = {}
         self._quiet_until = 0.0
 
-    async def deliver(self, records: Sequence[Record], turn: asyncio.Lock | None = None) -> None:
-        """Write the records in this order. Calls with the same `turn` give their records to the producer in the order of the calls."""
+    async def deliver(
+        self, records: Sequence[Record], turn: asyncio.Lock | None = None, settled: Settled | None = None
+    ) -> None:
+        """Write the records in this order. Calls with the same `turn` give their records to the producer in the order of the calls.
+
+        With `settled`, the records are independent: one that is refused does not stop the others.
+        """
         delay = FIRST_DELAY
-        while failures := await self._try(self._shared, records, turn):
+        while failures := await self._try(self._shared, records, turn, settled):
             if any(may_be_refusal(error) for _, error in failures):  # the cause may be another record of the batch
                 async with self._alone:
                     for record, _ in failures:
-                        await self._deliver_alone(record)
+                        try:
+                            await self._deliver_alone(record, settled)
+                        except Refused as refusal:
+                            if settled is None:
+                                raise
+                            settled(record, refusal)
                 return
             records = [record for record, _ in failures]
             await asyncio.sleep(delay)
@@ -131,20 +143,22 @@ class Sender:
         await self._shared.close()
         await self._single.close()
 
-    async def _deliver_alone(self, record: Record) -> None:
+    async def _deliver_alone(self, record: Record, settled: Settled | None) -> None:
         unknown = 0
-        while failures := await self._try(self._single, [record], None):
+        while failures := await self._try(self._single, [record], None, settled):
             ((_, error),) = failures
             unknown += isinstance(error, UnknownError)
             if may_be_refusal(error) and (not isinstance(error, UnknownError) or unknown >= UNKNOWN_TRIES):
                 raise Refused(f"topic {record.topic} refuses a record of {record.size} bytes: {describe(error)}")
             await asyncio.sleep(UNKNOWN_SECONDS)
 
-    async def _try(self, producers: _Producers, records: Sequence[Record], turn: asyncio.Lock | None) -> Failures:
+    async def _try(
+        self, producers: _Producers, records: Sequence[Record], turn: asyncio.Lock | None, settled: Settled | None
+    ) -> Failures:
         """Send the records once, and return those that have failed."""
         topics = list(dict.fromkeys(record.topic for record in records))
         try:
-            failures = await self._watched(_write(producers, records, topics, turn), topics)
+            failures = await self._watched(_write(producers, records, topics, turn, settled), topics)
         except SendError:
             producers.replace()  # it would ask for the missing topic for ever
             raise
@@ -194,7 +208,11 @@ class Sender:
 
 
 async def _write(
-    producers: _Producers, records: Sequence[Record], topics: Sequence[str], turn: asyncio.Lock | None
+    producers: _Producers,
+    records: Sequence[Record],
+    topics: Sequence[str],
+    turn: asyncio.Lock | None,
+    settled: Settled | None,
 ) -> Failures:
     answers: list[asyncio.Future[object]] = []
     failures: Failures = []
@@ -206,7 +224,7 @@ async def _write(
                 for topic in topics:  # first, so that a run with a missing topic writes nothing
                     await producer.partitions_for(topic)
                 for record in records:
-                    answers.append(await producer.send(record.topic, **record.fields))  # noqa: PERF401  # keeps a part after an error
+                    answers.append(await _hand_over(producer, record, settled))  # noqa: PERF401  # keeps a part after an error
         except KafkaError as error:
             failures = [(record, error) for record in records[len(answers) :]]
         results = await asyncio.gather(*answers, return_exceptions=True)
@@ -214,3 +232,18 @@ async def _write(
         if failures and producer is not None:
             producers.replace(producer)
     return failures
+
+
+async def _hand_over(producer: AIOKafkaProducer, record: Record, settled: Settled | None) -> asyncio.Future[object]:
+    """Give the record to the producer, and return the future of its answer."""
+    answer: asyncio.Future[object]
+    try:
+        answer = await producer.send(record.topic, **record.fields)
+    except MessageSizeTooLargeError as error:
+        if settled is None:
+            raise
+        answer = asyncio.get_running_loop().create_future()
+        answer.set_exception(error)
+    if settled is not None:  # at once, because another partition may have no leader
+        answer.add_done_callback(lambda done: done.cancelled() or done.exception() or settled(record, None))
+    return answer

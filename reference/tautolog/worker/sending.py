@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Container, Coroutine, Generator, Iterable, Mapping, Sequence
 from contextvars import Context
 from datetime import timedelta
+from functools import partial
 from hashlib import blake2b
 from typing import Any, ClassVar
 from weakref import WeakValueDictionary
@@ -33,6 +34,7 @@ from tautolog.worker.times import DELIVER_AT
 log = logging.getLogger("tautolog.worker")
 
 LONGEST_DELAY = 1000 * 365 * 86400.0
+BURST_RECORDS = 500
 OUTLIVED = (
     "the run of the handler that started this task or thread has ended, so its message cannot wait for this record: "
     "wait for the task in the handler, or create it with context=contextvars.Context()"
@@ -42,6 +44,7 @@ NOT_OF_RUN = (
     "when its module is imported"
 )
 
+Answer = asyncio.Future[BaseException | None]
 GivenHeaders = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
 
 
@@ -105,21 +108,23 @@ def remove_copied_ids(records: Sequence[Record], own_topic: str, causes: Sequenc
 class Sent(Coroutine[Any, Any, None]):
     """The result of `Worker.send`. It works wherever a coroutine does, but nobody has to await it."""
 
-    __slots__ = ("_steps", "_task", "awaited")
+    __slots__ = ("_answer", "_steps", "awaited")
 
-    def __init__(self, task: asyncio.Task[None] | None = None) -> None:
+    def __init__(self, answer: Answer | None = None) -> None:
         self.awaited = False
-        self._task = task
+        self._answer = answer
         self._steps = self._wait()
 
     def _wait(self) -> Generator[Any, Any, None]:
-        if self._task is not None:
+        if self._answer is not None:
             self.awaited = True
             try:
-                yield from asyncio.shield(self._task).__await__()
+                error = yield from asyncio.shield(self._answer).__await__()
             except asyncio.CancelledError:
                 self.awaited = False
                 raise
+            if error is not None:
+                raise error.with_traceback(None) if isinstance(error, SendError) else error  # many calls may share it
 
     def __await__(self) -> Generator[Any, Any, None]:
         return self._wait()
@@ -137,6 +142,62 @@ class Sent(Coroutine[Any, Any, None]):
         self._steps.close()
 
 
+class _Burst:
+    """The records for one topic from one pass of the event loop. They share a delivery, which costs much more than a record.
+
+    Each record still has its own answer.
+    """
+
+    def __init__(self, topic: str) -> None:
+        self.topic = topic
+        self._sealed = False
+        self._waiting: dict[int, tuple[Record, Answer, Sent, Any]] = {}
+        """By the identity of the record, because two may be equal. The last part is its span."""
+
+    @property
+    def has_room(self) -> bool:
+        return not self._sealed and len(self._waiting) < BURST_RECORDS
+
+    def add(self, record: Record) -> Sent:
+        answer: Answer = asyncio.get_running_loop().create_future()
+        sent = Sent(answer)
+        self._waiting[id(record)] = record, answer, sent, tracing.begin_record("send", record.topic, record.fields)
+        return sent
+
+    def seal(self) -> list[Record]:
+        """Take no more records, and return those that there are."""
+        self._sealed = True
+        return [record for record, *_ in self._waiting.values()]
+
+    def settle(self, record: Record, error: BaseException | None) -> None:
+        if id(record) in self._waiting:  # an acknowledgement may come after the timeout
+            self._answer([record], error)
+
+    def end(self, error: BaseException | None) -> None:
+        self._answer(self.seal(), error)
+
+    def _answer(self, records: list[Record], error: BaseException | None) -> None:
+        unheard = 0
+        for record in records:
+            _, answer, sent, span = self._waiting.pop(id(record))
+            answer.set_result(error)
+            unheard += not sent.awaited
+            if span:
+                if error is not None:
+                    tracing.mark_failed(span, error, reason(error))
+                span.end()
+        if records and isinstance(error, asyncio.CancelledError):
+            _report(
+                f"a record for topic {self.topic} may be lost: the event loop ended before Kafka's answer", len(records)
+            )
+        elif unheard and error is not None:
+            _report(f"worker.send has failed, and nobody awaits it: {error}", unheard)
+
+
+def _report(problem: str, records: int) -> None:
+    log.error("%s%s", problem, f"; the same holds for {records - 1} more" if records > 1 else "")
+
+
 class _InLoop:
     """The sender of one event loop, and the records that it writes for callers outside of handlers."""
 
@@ -144,36 +205,34 @@ class _InLoop:
         self.sender = sender
         self.writing: set[asyncio.Task[None]] = set()
         self.keeper: asyncio.Task[None]
+        self._bursts: dict[str, _Burst] = {}
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     def start(self, record: Record, seconds: float) -> Sent:
-        def report(_: object) -> None:
-            self.writing.discard(task)
-            if span:
-                if failure := asyncio.CancelledError() if task.cancelled() else task.exception():
-                    tracing.mark_failed(span, failure, reason(failure))
-                span.end()
-            if task.cancelled():
-                log.error("a record for topic %s may be lost: the event loop ended before Kafka's answer", record.topic)
-            elif (error := task.exception()) and not sent.awaited:
-                log.error("worker.send has failed, and nobody awaits it: %s", error)
+        burst = self._bursts.get(record.topic)
+        if burst is None or not burst.has_room:
+            burst = self._bursts[record.topic] = _Burst(record.topic)
+            task = asyncio.ensure_future(self._write(burst, seconds))
+            self.writing.add(task)
+            task.add_done_callback(partial(self._ended, burst))
+        return burst.add(record)
 
-        span = tracing.begin_record("send", record.topic, record.fields)
-        task = asyncio.ensure_future(self._write(record, seconds))
-        sent = Sent(task)
-        self.writing.add(task)
-        task.add_done_callback(report)
-        return sent
-
-    async def _write(self, record: Record, seconds: float) -> None:
+    async def _write(self, burst: _Burst, seconds: float) -> None:
+        turn = self._turns.setdefault(burst.topic, asyncio.Lock())
         try:
             async with asyncio.timeout(seconds):
-                await self.sender.deliver([record], self._turns.setdefault(record.topic, asyncio.Lock()))
+                await self.sender.deliver(burst.seal(), turn, burst.settle)
         except TimeoutError:
             raise SendError(
-                f"a record for topic {record.topic} was not acknowledged within {seconds:g} s, "
+                f"a record for topic {burst.topic} was not acknowledged within {seconds:g} s, "
                 f"and may still be written: {self.sender.problem}"
             ) from None
+
+    def _ended(self, burst: _Burst, task: asyncio.Task[None]) -> None:
+        self.writing.discard(task)
+        if self._bursts.get(burst.topic) is burst:
+            del self._bursts[burst.topic]
+        burst.end(asyncio.CancelledError() if task.cancelled() else task.exception())
 
 
 class Outgoing:

@@ -80,7 +80,7 @@ class _Kafka:
     async def send_and_wait(self, topic: str, **fields: Any) -> None:
         self._dead(Record(topic, fields))
 
-    async def deliver(self, records: Sequence[Record], _turn: object = None) -> None:
+    async def deliver(self, records: Sequence[Record], _turn: object = None, _settled: object = None) -> None:
         for record in records:
             self._written(record)
 

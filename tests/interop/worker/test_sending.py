@@ -191,6 +191,28 @@ def test_records_outside_of_handlers_keep_their_order_and_the_partition_of_java(
         assert values == sorted(values)
 
 
+def test_burst_is_written_in_groups_and_each_call_gets_its_own_answer(broker, monkeypatch):
+    """A delivery for each record costs so much that a large burst ends in the timeout."""
+    deliveries, deliver = [], delivering.Sender.deliver
+
+    def counted(self, records, *rest):
+        deliveries.append(len(records))
+        return deliver(self, records, *rest)
+
+    async def scenario():
+        shop, out = await created(broker.bootstrap)
+        worker = shop.worker()
+        values = [b"x" * 5_000_000 if number == 1005 else b"%d" % number for number in range(1200)]
+        answers = await asyncio.gather(*(worker.send(out, value) for value in values), return_exceptions=True)
+        return answers, await shop.read(out, 1199)
+
+    monkeypatch.setattr(delivering.Sender, "deliver", counted)
+    answers, records = asyncio.run(scenario())
+    assert {number: type(one) for number, one in enumerate(answers) if one} == {1005: delivering.Refused}
+    assert [int(one.value) for one in records] == [number for number in range(1200) if number != 1005]
+    assert len(deliveries) < 10
+
+
 def test_delay_replaces_a_copied_time(broker):
     async def scenario():
         shop, out = await created(broker.bootstrap)
@@ -226,7 +248,8 @@ def test_failure_is_raised_or_else_logged(caplog):
         worker.send("forgotten", b"1")
         with pytest.raises(SendError, match=r"awaited was not acknowledged within 0\.3 s"):
             await worker.send("awaited", b"1")
-        worker.send("last", b"1")
+        for _ in range(3):
+            worker.send("last", b"1")
 
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
@@ -235,6 +258,7 @@ def test_failure_is_raised_or_else_logged(caplog):
     assert len(errors) == 2
     assert "nobody awaits it: a record for topic forgotten" in errors[0]
     assert "topic last may be lost" in errors[1]
+    assert "2 more" in errors[1]
 
 
 PROGRAM = """
