@@ -11,7 +11,7 @@ import inspect
 import logging
 from collections.abc import Awaitable, Callable
 from types import NoneType
-from typing import TYPE_CHECKING, Any, get_args, get_origin
+from typing import TYPE_CHECKING, Annotated, Any, Literal, NewType, get_args, get_origin
 
 from tautolog.extras import how_to_install
 from tautolog.worker.dead_letters import reason
@@ -32,7 +32,7 @@ WAIT_SECONDS = 1.0
 """The delay after a `Retry` without `after`."""
 REPORT_SECONDS = 60.0
 RAW: dict[Any, Callable[[bytes], object]] = {bytes: bytes, str: bytes.decode}
-"""These two are no JSON, as in `encoding.py`."""
+"""These two and their subtypes are no JSON, as in `encoding.py`."""
 
 
 def decoding(subscription: Subscription, warn: Warn = log.warning) -> Step | None:
@@ -53,8 +53,11 @@ class Decoding:
         others = [one for one in choices if one is not NoneType]
         self._optional = kind is Any or len(others) < len(choices)
         self._decode = subscription.decode
-        if self._decode is None and len(others) == 1 and isinstance(others[0], type):
-            self._decode = RAW.get(others[0])
+        if self._decode is None:
+            classes = [one for one in _classes(kind) if one is not NoneType]
+            self._decode = next(
+                (RAW[raw] for raw in RAW if classes and all(issubclass(one, raw) for one in classes)), None
+            )
         self._validator = None if kind is Any else _validator(subscription, kind)
         self._next_report = 0.0
 
@@ -113,6 +116,22 @@ class Decoding:
             self._next_report = now + REPORT_SECONDS
             log.warning("messages of %s cannot be decoded now, and wait until they can: %s", self._topic, retry)
         return NotNow(str(retry), WAIT_SECONDS if retry.after is None else retry.after)
+
+
+def _classes(kind: Any) -> list[type]:
+    """The classes that the values of a type can have."""
+    origin, parts = get_origin(kind), get_args(kind)
+    if origin is Literal:
+        return [type(one) for one in parts]
+    if origin in UNIONS:
+        return [one for part in parts for one in _classes(part)]
+    if origin is Annotated:
+        return _classes(parts[0])
+    if isinstance(kind, NewType):
+        return _classes(kind.__supertype__)
+    if type(kind).__name__ == "TypeAliasType":
+        return _classes(kind.__value__)
+    return [kind if origin is None and isinstance(kind, type) else object]
 
 
 def _validator(subscription: Subscription, kind: Any) -> Validator | None:

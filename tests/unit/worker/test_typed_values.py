@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 import datetime as dt
+import enum
 import functools
 import json
 import math
 import pickle
 from decimal import Decimal
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Literal, NewType
 
 import attrs
 import pydantic
@@ -253,3 +254,32 @@ def test_encoder_writes_json_or_says_why_not():
     for value in (Opaque(1), {"content": b"\xff"}):
         with pytest.raises(TypeError, match="cannot be written as JSON"):
             encode(value)
+
+
+class Drink(enum.StrEnum):
+    TEA = "tea"
+
+
+SHORT = Annotated[str, pydantic.Field(max_length=3)]
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Drink, Drink.TEA),
+        (Drink | None, Drink.TEA),
+        (SHORT, "tea"),
+        (NewType("Name", str), "tea"),
+        (Literal["tea", "milk"], "tea"),
+        (Literal["tea"] | SHORT, "123"),
+        (Annotated[bytes, pydantic.Field(max_length=3)], b"\xff"),
+        (Literal[1, 2], 1),
+    ],
+    ids=range(8),
+)
+def test_any_kind_of_text_is_read_as_it_is_sent(kind, value):
+    assert run(Message[kind], value) == ([value], [])
+
+
+def test_text_is_checked():
+    assert "at most 3 characters" in run(Message[SHORT], "milk")[1][0]
