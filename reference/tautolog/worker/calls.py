@@ -17,6 +17,7 @@ from functools import partial
 from typing import Any
 
 from tautolog.worker.django_connections import call_and_tidy
+from tautolog.worker.errors import meant
 from tautolog.worker.message import CURRENT_RUN, Message, Outbox
 from tautolog.worker.steps import through
 from tautolog.worker.store import Revocable
@@ -31,7 +32,7 @@ class Failed(Exception):  # noqa: N818  # the result of a run
     """
 
     def __init__(self, error: BaseException) -> None:
-        self.error = error
+        self.error = meant(error)
 
 
 class Overdue(Failed):

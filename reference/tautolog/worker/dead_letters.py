@@ -26,6 +26,7 @@ from aiokafka.errors import (
 
 from tautolog.text import escaped
 from tautolog.worker import kafka, tracing
+from tautolog.worker.errors import all_of
 from tautolog.worker.message import Headers, Message, Record, names, writable
 from tautolog.worker.store import DeadLetter, Form
 
@@ -119,7 +120,8 @@ def reason(error: BaseException) -> str:
     ValueError: cake \ud83c\x00
     """
     try:
-        text = str(error)
+        # The text of a group only counts its errors.
+        text = "; ".join(map(reason, all_of(error))) if isinstance(error, BaseExceptionGroup) else str(error)
     except BaseException:  # noqa: BLE001  # `__str__` is code of the user
         text = "(its text cannot be read)"
     return one_line(f"{type(error).__name__}: {text[:LONGEST_REASON]}")

@@ -52,3 +52,16 @@ class UsageError(WorkerError):
 def first_of(error: BaseException) -> BaseException:
     """The first error in nested groups of exceptions."""
     return first_of(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error
+
+
+def all_of(error: BaseException) -> list[BaseException]:
+    """The errors in nested groups of exceptions."""
+    return (
+        [one for part in error.exceptions for one in all_of(part)] if isinstance(error, BaseExceptionGroup) else [error]
+    )
+
+
+def meant(error: BaseException) -> BaseException:
+    """`Reject` and `Retry` keep their meaning when a `TaskGroup` wraps them, unless it also has another kind of error."""
+    errors = all_of(error)
+    return errors[0] if any(all(isinstance(one, kind) for one in errors) for kind in (Reject, Retry)) else error

@@ -230,3 +230,30 @@ def test_missing_state_is_explained():
     with with_lifespan(None) as client:
         client.send("orders", 1)
     assert "Worker(lifespan=…) must yield one" in client.dead_letters[0].reason
+
+
+@pytest.mark.parametrize(
+    ("errors", "runs", "reason"),
+    [
+        ([Reject("no tea")], 1, "Reject: no tea"),
+        ([Reject("no tea"), Reject("no milk")], 1, "Reject: no tea"),
+        ([Retry("busy", after=5)], 3, "Retry: busy"),
+        ([KeyError("price")], 3, "ExceptionGroup: KeyError: 'price'"),
+        ([Reject("no tea"), ExceptionGroup("", [OSError("down")])], 3, "ExceptionGroup: Reject: no tea; OSError: down"),
+    ],
+)
+def test_task_group_hides_neither_the_reason_nor_its_meaning(errors, runs, reason):
+    worker = Worker("shop", bootstrap="127.0.0.1:1")
+
+    async def fail(error):
+        raise error
+
+    @worker.on("orders", retries=2)
+    async def process(_):
+        async with asyncio.TaskGroup() as tasks:
+            for error in errors:
+                tasks.create_task(fail(error))
+
+    with TestClient(worker) as client:
+        client.send("orders", 1)
+    assert [(one.attempt, one.reason) for one in client.dead_letters] == [(runs, reason)]
