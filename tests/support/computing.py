@@ -5,8 +5,10 @@ from __future__ import annotations
 import ctypes
 import dataclasses
 import faulthandler
+import logging
 import os
 import re
+import subprocess
 import sys
 import threading
 import time
@@ -59,6 +61,15 @@ def compute(message: Message[Task]):
             print("busy", os.getpid(), flush=True)  # noqa: T201  # same
             while not Path("go").exists():
                 time.sleep(0.01)
+        case "starts a program" | "starts a program and crashes":
+            program = subprocess.Popen(["sleep", "60"])
+            Path(f"{task.number}.pid").write_text(str(program.pid), encoding="utf-8")
+            if task.does.endswith("crashes"):
+                os._exit(1)
+            program.wait()
+        case "logs":
+            logging.getLogger("shop").info("sold")
+            print("busy", os.getpid(), flush=True)  # noqa: T201  # same
         case "reads the state":
             return message.state
         case "sends with another worker":

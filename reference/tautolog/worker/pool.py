@@ -12,9 +12,11 @@ import contextlib
 import copy
 import logging
 import multiprocessing
+import os
 import pickle
 import signal
 import socket
+import sys
 from collections.abc import AsyncIterator
 from contextvars import ContextVar
 
@@ -63,13 +65,14 @@ class _Child:
     def __init__(self) -> None:
         self.retired = asyncio.Event()
         self.busy = asyncio.Lock()
+        self._killed = False
         self._socket, theirs = socket.socketpair()
         self._reader: asyncio.StreamReader
         self._writer: asyncio.StreamWriter | None = None
         with theirs, pool_child.signals_blocked():
             self._process = multiprocessing.get_context("spawn").Process(target=pool_child.main, args=(theirs,))
             self._process.start()
-        atexit.register(self._process.kill)  # a program that ends without stopping its worker would wait for it
+        atexit.register(self._kill)  # a program that ends without stopping its worker would wait for it
 
     @property
     def is_usable(self) -> bool:
@@ -89,7 +92,7 @@ class _Child:
                 self.retired.set()
             except BaseException:
                 self.retired.set()
-                self._process.kill()
+                self._kill()
                 raise
             raise ProcessEnded(f"the process of the handler {await self.end()}")
 
@@ -105,13 +108,21 @@ class _Child:
                     break
                 await asyncio.sleep(POLL_SECONDS)
         finally:
-            self._process.kill()
-            atexit.unregister(self._process.kill)
+            self._kill()
+            atexit.unregister(self._kill)
         code = self._process.exitcode
         if code is not None and code >= 0:
             return f"ended with the exit code {code}"
         number = signal.SIGKILL if code is None else -code
         return f"was ended by signal {number} ({signal.strsignal(number)})"
+
+    def _kill(self) -> None:
+        """Also kill the programs that the handler has started, because they would work beside its next run."""
+        self._process.kill()
+        if sys.platform != "win32" and self._process.pid and not self._killed:
+            self._killed = True  # later, another process may have this number
+            with contextlib.suppress(OSError):  # the group is empty, or does not exist yet
+                os.killpg(self._process.pid, signal.SIGKILL)
 
 
 _CHILD: ContextVar[_Child] = ContextVar("tautolog.worker.child")
@@ -125,7 +136,7 @@ class Pool:
         self._count = subscription.processes or 0
         self._idle: asyncio.Queue[_Child] = asyncio.Queue()
         try:
-            self._setup = pickle.dumps((group, self._topic, subscription.handler))
+            self._setup = pickle.dumps((group, self._topic, subscription.handler, pool_child.Log.here()))
         except Exception as error:  # pickle runs code of the user
             raise self._refusal(f"the handler cannot be pickled ({reason(error)})") from error
 

@@ -1,12 +1,14 @@
 """A process of `pool.py`, and what the two send each other: pickles, each after its length.
 
-The first request has the group, the topic and the handler, and its answer is the text of a problem, or empty. Each further one is a run.
+The first request has the group, the topic, the handler and `Log`. Its answer is the text of a problem, or empty. Each further one is a run.
 """
 
 from __future__ import annotations
 
 import contextlib
 import inspect
+import logging
+import os
 import pickle
 import signal
 import socket
@@ -23,7 +25,7 @@ from tautolog.processes import end_with_parent
 from tautolog.worker import tracing
 from tautolog.worker.dead_letters import reason
 from tautolog.worker.django_connections import call_and_tidy
-from tautolog.worker.errors import Reject, Retry
+from tautolog.worker.errors import Reject, Retry, meant
 from tautolog.worker.message import CURRENT_RUN, Headers, Message, Outbox, Record
 from tautolog.worker.sending import Outgoing, Sent
 
@@ -39,6 +41,25 @@ class Request(NamedTuple):
     batch: bool
     transactional: bool
     span: Headers
+
+
+class Log(NamedTuple):
+    """The level of the worker's log, and its format if the application has no handler. An import does not repeat the command line."""
+
+    level: int
+    last_resort: tuple[int, logging.Formatter | None] | None
+
+    @classmethod
+    def here(cls) -> Log:
+        """The settings of this process."""
+        handler = logging.lastResort
+        return cls(logging.getLogger().level, None if handler is None else (handler.level, handler.formatter))
+
+    def apply(self) -> None:
+        """Give this process the settings."""
+        logging.getLogger().setLevel(self.level)
+        if logging.lastResort is not None and self.last_resort is not None:
+            logging.lastResort.level, logging.lastResort.formatter = self.last_resort
 
 
 class ChildTraceback(Exception):  # noqa: N818  # it is only printed
@@ -124,6 +145,7 @@ def main(connection: socket.socket) -> None:
     for number in STOP_SIGNALS:
         signal.signal(number, lambda *_: None)  # the programs that a handler starts would inherit SIG_IGN
     if sys.platform != "win32":
+        os.setsid()  # the worker kills the whole group, and Ctrl-C does not reach the programs of a handler
         signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
     connection.set_inheritable(False)  # it takes no keyword
     with connection, contextlib.suppress(ConnectionError, EOFError), connection.makefile("rb") as incoming:
@@ -144,10 +166,11 @@ def main(connection: socket.socket) -> None:
 
         setup = receive()
         try:
-            group, topic, handler = pickle.loads(setup)  # noqa: S301  # from our own parent
+            group, topic, handler, log = pickle.loads(setup)  # noqa: S301  # from our own parent
         except BaseException as error:  # noqa: BLE001  # it imports a module of the user
             answer(reason(error).encode())
             return
+        log.apply()
         Outgoing.only_in_runs = True
         answer(b"")
         while True:
@@ -166,7 +189,7 @@ def _run(outbox: Outbox, handler: Callable[[Any], object], data: bytes) -> Answe
             context.attach(tracing.context_in(request.span))
         _check(call_and_tidy(handler, request.messages if request.batch else request.messages[0]))
     except BaseException as error:  # noqa: BLE001  # as in `calls.py`
-        return Answer([], Failure.of(error))
+        return Answer([], Failure.of(meant(error)))
     finally:
         outbox.seal()
     return Answer(outbox.records)

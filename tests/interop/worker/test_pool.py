@@ -245,3 +245,30 @@ def test_script_that_runs_the_worker_when_it_is_imported_is_told_so(broker, tmp_
         _, errors = program.communicate(timeout=TIMEOUT_S)
     assert program.returncode == 1
     assert "call run() only under" in errors.splitlines()[-1]
+
+
+@pytest.mark.nightly
+def test_programs_of_a_handler_end_with_its_process(broker, tmp_path, monkeypatch):
+    """They would work beside the retry, and beside the next message with the key."""
+    monkeypatch.chdir(tmp_path)
+
+    async def scenario():
+        shop = Shop(broker.bootstrap)
+        await shop.create()
+        worker = shop.computing()
+        worker.on(shop.topic, processes=1, retries=0, timeout=2)(computing.compute)
+        await shop.ask((None, "starts a program"), (None, "starts a program and crashes"))
+        async with running(worker):
+            await shop.reasons(2)
+            return [is_alive(int(one.read_text())) for one in tmp_path.glob("*.pid")]
+
+    assert asyncio.run(scenario()) == [False, False]
+
+
+@pytest.mark.nightly
+def test_process_logs_as_its_worker_does(broker, tmp_path):
+    command = [*TAUTOLOG, "work", "shop:worker", "--log-level", "info"]
+    with application(broker, tmp_path, "logs", command) as (_, program):
+        busy_child(program)
+        program.terminate()
+        assert " INFO sold\n" in program.communicate(timeout=TIMEOUT_S)[1]
