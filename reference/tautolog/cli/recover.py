@@ -92,7 +92,7 @@ def _recovery(root: Path, lost: list[int], *, write: bool) -> Recovery:
 
 
 def _document(recovery: Recovery, lost: list[int], *, accepted: bool) -> dict[str, object]:
-    groups = {"in_sync": recovery.in_sync, "behind": recovery.behind, "gone": recovery.gone}
+    groups = {"in_sync": recovery.in_sync, "behind": recovery.behind, "gone": recovery.gone, "tiered": recovery.tiered}
     return {
         "recovered": accepted,
         "node": recovery.voters.ids[0],
@@ -116,6 +116,11 @@ def _print(recovery: Recovery, *, accepted: bool) -> None:
             printing.line(f"{printing.count(len(found), 'partition')} {text}: {_topics(found)}")
     for text in _ALWAYS:
         printing.line(f"can also be lost: {text}")
+    if recovery.tiered:
+        printing.line(f"the object store keeps old records, and may have lost ones, of: {_topics(recovery.tiered)}")
+        printing.line(
+            "to save them, run before producers start: tautolog restore --remote-storage URL TOPIC --topic NEW"
+        )
     if accepted:
         printing.line(f"recovered: start node {node_id}, then the others; the lost ones need empty data directories")
     else:

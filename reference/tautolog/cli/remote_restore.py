@@ -58,21 +58,22 @@ def restore(cluster: Cluster, options: Options) -> None:
 
 
 async def _run(cluster: Cluster, options: Options, bucket: Bucket, limits: dict[int, Offsets]) -> Description:
-    found = await description.describe(bucket, await description.find(bucket, options.topic, options.source), limits)
     with printing.status() as show:
 
         def progress(done: int, total: int) -> None:
             show(f"{done / 1e6:.0f} of {total / 1e6:.0f} MB")
 
-        if options.check:
-            await copying.copy(bucket, found, None, "", progress)
-        else:
+        async def use(found: Description) -> None:
+            if options.check:
+                await copying.copy(bucket, found, None, "", progress)
+                return
             factor = options.replication_factor or found.state.replication_factor
             wanted = restoring.Wanted(
                 options.new_name or options.topic, factor, options.configs_from(found.state.configs)
             )
             await restoring.restore(cluster, bucket, found, wanted, progress)
-    return found
+
+        return await description.follow(bucket, options.topic, options.source, limits, use)
 
 
 def _offsets(text: str) -> tuple[int, Offsets]:

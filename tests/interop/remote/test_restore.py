@@ -24,6 +24,7 @@ from support.tiered_topics import (
 )
 from tautolog.client.errors import Failed
 from tautolog.client.remote_restore.bucket import Bucket
+from tautolog.core.remote.objects import decode_state, encode_state
 from tautolog.local.served import Served
 
 pytestmark = pytest.mark.slow
@@ -147,6 +148,23 @@ def test_lost_object_is_an_error_that_names_both_sides(new, lost, suffix, harm):
     assert "never" not in ask(new, "topic", "list")
     before, after = (offsets_in(restore(new, lost, "--check", "--offsets", side)[1]) for side in sides)
     assert (before, after.start) == (range(base_of(path)), base_of(following))
+
+
+def test_restore_follows_the_retention_of_a_cluster_that_still_runs(new, lost, monkeypatch):
+    start, real = base_of(files_of(lost, "published")[1]), Bucket.get
+    expired = list(files_of(lost, "published")[0].parent.glob(f"{0:020}-*"))
+
+    async def get(bucket, key):
+        if key.endswith(".data") and expired:
+            state = files_of(lost, "json")[-1]
+            state.write_bytes(encode_state(decode_state(state.read_bytes())._replace(start_offset=start)))
+            while expired:
+                expired.pop().unlink()
+        return await real(bucket, key)
+
+    monkeypatch.setattr(Bucket, "get", get)
+    code, said = restore(new, lost, "--topic", "moving")
+    assert (code, partition(new, "moving")["start"]) == (0, start), said
 
 
 def test_first_segment_that_is_missing_is_no_retention(new, lost):

@@ -50,6 +50,11 @@ def write_and_read(cluster, configs, count):
     assert "Traceback" not in cluster.log_text()
 
 
+def test_disks_that_are_full_of_active_segments_get_room_again(tmp_path):
+    with on_small_disks(tmp_path, 3, 60) as cluster:
+        write_and_read(cluster, {}, 1200)  # a segment would end at 128 MiB
+
+
 def test_full_disk_gives_up_its_copies_of_remote_records(tmp_path):
     with on_small_disks(tmp_path, 3, 60) as cluster:
         write_and_read(cluster, {"segment.bytes": str(4 << 20)}, 1200)

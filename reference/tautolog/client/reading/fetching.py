@@ -147,6 +147,8 @@ class Fetcher:
     def _check(self, code: int) -> None:
         if code:
             self._trouble = self._link.cluster.refusal(f"topic {self._topic}", code, None)
+            if code == ErrorCode.KAFKA_STORAGE_ERROR:
+                self._trouble += "; `tautolog cluster health` or the log of the broker says why"
             if not is_temporary(code):
                 raise Failed(self._trouble)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import time
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, NamedTuple
 
 from tautolog.client.errors import Failed, InvalidInput
@@ -20,6 +20,16 @@ from tautolog.core.remote.segments import RemoteLog, RemoteSegment
 from tautolog.core.store_calls import StoredObject
 
 NO_END: Final = 2**63 - 1
+ATTEMPTS: Final = 10
+
+
+class Loss(Failed):
+    """An object of partition `index` with the records from `start` on is missing or damaged."""
+
+    def __init__(self, text: str, index: int, start: int) -> None:
+        super().__init__(text)
+        self.index = index
+        self.start = start
 
 
 class Offsets(NamedTuple):
@@ -70,6 +80,34 @@ def _summary(source: Source) -> str:
     return f"{size / 1e6:.1f} MB, last written at {time.strftime('%Y-%m-%d %H:%M:%S', written)} UTC"
 
 
+async def follow(
+    bucket: Bucket,
+    topic: str,
+    wanted: str | None,
+    limits: Mapping[int, Offsets],
+    use: Callable[[Description], Awaitable[None]],
+) -> Description:
+    """Describe a topic for `use`. Begin again if it misses records that a cluster which still runs has deleted meanwhile."""
+    last: Loss | None = None
+    was_described = False
+    for _ in range(ATTEMPTS):
+        source = await find(bucket, topic, wanted)
+        wanted, found = source.name, None
+        try:
+            found = await describe(bucket, source, limits)
+            if last is not None and was_described and found.logs[last.index].start_offset <= last.start:
+                break  # the cluster still counts on these records
+            await use(found)
+        except Loss as error:
+            if last is not None and error.message == last.message:
+                break
+            last, was_described = error, found is not None
+        else:
+            return found
+    assert last is not None
+    raise last
+
+
 async def describe(bucket: Bucket, source: Source, limits: Mapping[int, Offsets]) -> Description:
     """Read the description of a topic. Raises `Failed` if a part of it is missing or damaged."""
     state_keys: dict[int, str] = {}
@@ -85,7 +123,7 @@ async def describe(bucket: Bucket, source: Source, limits: Mapping[int, Offsets]
     async def read_state(index: int) -> None:
         try:
             if (content := await bucket.get(state_keys[index])) is None:
-                raise Failed(f"{state_keys[index]} was just replaced by its cluster; run the command again")
+                raise Loss(f"{state_keys[index]} was just replaced by its cluster; run the command again", index, -1)
             states[index] = decode_state(content)
         except RecordsError as error:
             if index not in limits:
@@ -158,7 +196,7 @@ def chain(index: int, start: int, segments: list[RemoteSegment]) -> list[RemoteS
     return found
 
 
-def loss(text: str, index: int, start: int, end: int | None) -> Failed:
+def loss(text: str, index: int, start: int, end: int | None) -> Loss:
     """Return the error for lost offsets of a partition. A log has no gaps, so the user must choose a side."""
     after = "" if end is None else f", or those after it with --offsets {index}:{end}:"
-    return Failed(f"{text}; restore the records before the loss with --offsets {index}::{start}{after}")
+    return Loss(f"{text}; restore the records before the loss with --offsets {index}::{start}{after}", index, start)

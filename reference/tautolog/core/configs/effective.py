@@ -116,7 +116,9 @@ def tiered_log_config(config: BrokerConfig, overrides: Mapping[str, str]) -> Log
         return found
     least, most = TIERED_SEGMENT_BYTES
     local_bytes = found.local.retention_bytes
-    return found._replace(segment_bytes=most if local_bytes < 0 else min(max(local_bytes // 4, least), most))
+    chosen = most if local_bytes < 0 else min(max(local_bytes // 4, least), most)
+    # A log refuses a batch that is larger than a segment.
+    return found._replace(segment_bytes=max(chosen, min(found.max_message_bytes, found.segment_bytes)))
 
 
 def group_value(config: BrokerConfig, overrides: Mapping[str, str], name: str) -> definitions.Value | None:

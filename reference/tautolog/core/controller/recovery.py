@@ -65,7 +65,9 @@ class Recovery:
         self.behind: list[TopicPartition] = []
         """Those whose remaining replicas may lack committed records."""
         self.gone: list[TopicPartition] = []
-        """Those without a remaining replica. They begin again without records."""
+        """Those without a remaining replica. They begin again without records, except those in an object store."""
+        self.tiered = [name for name, _ in self._partitions() if self._image.topics[name[0]].tiered]
+        """All partitions with tiered storage. The store may have segments of them that this node does not know."""
         for name, partition in self._partitions():
             remaining = self._remaining(partition.replicas)
             if remaining != partition.replicas:

@@ -72,6 +72,7 @@ class Leading:
         self._marked_to = partition.remote.end_offset  # the first sweep marks the earlier segments
         self._described: tuple[State, str] | None = None
         self._forgotten: dict[int, UploadName] = {}
+        self._has_warned = False
         self._swept_below = -1
         self._sweep_at_ms = 0
         self._intervals = 1
@@ -319,6 +320,7 @@ class Leading:
         if may_be_cured or self._runtime.now.monotonic_ms >= self._sweep_at_ms:
             self._found((yield from sweep.everything()), removed=remover.removed)
             self._forgotten = sweep.forgotten
+            self._warn_of(sweep.foreign)
         elif self._swept_below < start_offset:
             yield from sweep.expired()
         self._swept_below = start_offset
@@ -340,12 +342,21 @@ class Leading:
         if before is not None:
             yield from remover.removing(before[1])
 
+    def _warn_of(self, foreign: int) -> None:
+        if foreign and not self._has_warned:
+            self._has_warned = True
+            self._runtime.report(
+                "warning",
+                f"{self._name}: {self._folder} has {foreign} published segments that this cluster does not know. If it runs on a "
+                "copy of the data directory of another cluster, stop it and give it a copy of the store: each deletes records of the other",
+            )
+
     def _found(self, findings: Findings, *, removed: int) -> None:
         if findings.incomplete and findings != self.findings:
             line = f"{self._name}: {findings.incomplete} remote segments are missing or incomplete in {self._folder}"
             self._runtime.report("error", line + ("; nothing is uploaded" if findings.has_none else ""))
         self.findings = findings
-        # The puts of the last leader arrive soon or never, so the pauses grow.
-        self._intervals = 1 if removed or findings.has_none else self._intervals
+        # The puts of the last leader arrive soon or never, so the pauses grow. But an operator waits for the end of a problem.
+        self._intervals = 1 if removed or findings.incomplete else self._intervals
         self._sweep_at_ms = self._runtime.now.monotonic_ms + self._intervals * self._shared.interval_ms()
         self._intervals = min(2 * self._intervals, LONGEST_PAUSE)

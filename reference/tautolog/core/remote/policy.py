@@ -20,15 +20,19 @@ from tautolog.core.slices import ENTRY, Work
 from tautolog.core.steps import Steps, restarting
 
 _BASE_OFFSET: Final = attrgetter("base_offset")
+_WORTH_A_ROLL: Final = 1 << 18
 
 
-def should_roll(log: Log, wall_ms: int) -> bool:
-    """Whether the active segment has waited long enough for its upload. Without appends, nothing else would end it."""
+def should_roll(log: Log, wall_ms: int, *, disk_is_full: bool) -> bool:
+    """Whether the active segment must end for its upload. Without appends, as on a full disk, nothing else would end it."""
     config = log.config
     if not log.segments or not log.segments[-1].size:
         return False
     if log.start_offset == log.end_offset or config.remote_log_copy_disable:
         return log.start_offset == log.end_offset  # all its records are deleted, so its file can go
+    # A disk that other topics keep almost full still takes some records. Each of them must not become a remote segment.
+    if disk_is_full and log.segments[-1].size >= min(config.segment_bytes // 64, _WORTH_A_ROLL):
+        return True
     # Not the timestamps of the records, because a client that sends old ones would get a segment for each few batches.
     age_ms = wall_ms - log.segments[-1].created_ms
     return age_ms > config.segment_ms or 0 <= config.local.retention_ms < age_ms

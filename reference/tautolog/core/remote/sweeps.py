@@ -103,6 +103,8 @@ class Sweep:
     ) -> None:
         self.forgotten: dict[int, UploadName] = {}
         """By base offset, the newest uploads that the store calls published although the metadata does not have them."""
+        self.foreign = 0
+        """The number of published uploads that no recovery explains: a cluster with the same ids has written them."""
         self._describing = describing
         self._marking = marking
         self._remover = remover
@@ -168,6 +170,8 @@ class Sweep:
                     yield from self._remover.removing(found.key)
             elif marked and name.leader_epoch < self._state().remote.unknown_below_epoch:
                 self.forgotten[name.base_offset] = name
+            elif marked and name.leader_epoch <= self._state().leader_epoch:
+                self.foreign += 1
             return
         sizes = [found.size for suffix, found in objects.items() if suffix != keys.PUBLISHED]
         self._has_any |= bool(sizes)

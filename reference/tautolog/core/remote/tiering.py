@@ -277,7 +277,9 @@ class Tiering:
         if start_offset > log.start_offset:
             log.delete_before(start_offset)
             yield 4 * FILE
-        if not partition.cutting and policy.should_roll(log, self._runtime.now.wall_ms):
+        if not partition.cutting and policy.should_roll(
+            log, self._runtime.now.wall_ms, disk_is_full=self._disk_is_full
+        ):
             log.roll(self._runtime.now)
             yield FILE
         # Segments leave long before the usual checkpoint. Without one, their deletion would read them all in one step.

@@ -168,6 +168,7 @@ def test_recovered_cluster_keeps_the_segments_that_it_has_forgotten(marked):
     for node_id in (2, 3):
         world.processes[node_id].replace_disk()
     recovery = Recovery(Runtime(survivor.disk, Chance(world.rng)), 1, survivor.directory_id, [2, 3])
+    assert recovery.tiered == [(TOPIC, 0)]
     recovery._image.partition(TOPIC, 0).remote = older
     recovery.write()
     survivor.start()

@@ -175,3 +175,23 @@ def test_missing_object_is_a_problem_until_its_records_are_deleted():
     assert world.problems() == ["misses objects of remote segments"]
     world.delete_records(12)
     assert world.run(1000, lambda: not world.problems())
+
+
+def test_problem_ends_soon_after_the_object_is_back():
+    world = filled()
+    content = world.store.data.pop(key := keys.index_key(world.folder, world.partition.remote.segments[0]))
+    world.run(10_000)
+    assert world.problems()
+    world.store.data[key] = content
+    assert world.run(1500, lambda: not world.problems())
+
+
+def test_copy_of_a_data_directory_warns_once_of_the_segments_of_the_original():
+    world = filled()
+    world.processes[1].kill()
+    world.start().run(1000)
+    foreign = keys.published_key(world.folder, UploadName(12, 0, bytes(16)))
+    world.store.execute(Put(foreign, b"of the original"))
+    world.run(8000)
+    assert sum("copy of the data directory" in line for line in world.reports) == 1
+    assert foreign in world.store.data

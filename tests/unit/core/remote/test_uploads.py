@@ -219,6 +219,21 @@ def test_full_disk_gives_up_only_its_copies():
     assert (world.partition.log_start_offset, world.partition.log.start_offset) == (0, 6)
 
 
+@pytest.mark.parametrize(("segment_bytes", "uploaded"), [("4096", 2), ("1048576", 0)])
+def test_full_disk_uploads_the_active_segment_unless_it_is_tiny(segment_bytes, uploaded):
+    world = TieredWorld().create_tiered({"internal.segment.bytes": segment_bytes})
+    world.write(2)
+    world.processes[1].step(lambda _now: world.broker.disk.change(DiskProblem(Kind.FULL, "it is full")))
+    world.run(1000)
+    assert (world.partition.log.start_offset, len(world.remote_values())) == (uploaded, uploaded)
+
+
+def test_default_segment_holds_the_largest_batch():
+    world = TieredWorld()
+    world.try_create({"remote.storage.enable": "true", "local.retention.bytes": "0", "max.message.bytes": "40000000"})
+    assert world.partition.log.config.segment_bytes == 40_000_000
+
+
 def test_deletion_does_not_read_the_segments_for_their_producers(monkeypatch):
     world = TieredWorld(3).create_tiered({"local.retention.bytes": "1"})
     in_transaction(world, 7)
