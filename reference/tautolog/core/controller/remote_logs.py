@@ -61,7 +61,7 @@ def _segment_of(body: AlterRemoteLogRequest) -> RemoteSegment | None:
         segment = SEGMENT.decode(body.segment or b"")
     except RecordsError:
         return None
-    return segment if is_valid(segment) and segment.leader_epoch == body.leader_epoch else None
+    return segment if is_valid(segment) else None
 
 
 def is_valid(segment: RemoteSegment) -> bool:

@@ -40,6 +40,7 @@ from tautolog.core.slices import Work
 from tautolog.core.steps import Steps
 from tautolog.core.store_calls import NotFound
 from tautolog.core.timers import Action
+from tautolog.core.topic_partition import TopicIdPartition
 
 
 class Shared(NamedTuple):
@@ -52,6 +53,8 @@ class Shared(NamedTuple):
     cluster_id: str
     interval_ms: Callable[[], int]
     count_removed: Callable[[int], None]
+    gaps: dict[TopicIdPartition, range]
+    """The offsets that this broker had to leave out of an upload, because a recovery has lost them."""
 
 
 class Leading:
@@ -188,6 +191,7 @@ class Leading:
                 self._give_up(upload, error)
                 return
             if start_offset > name.base_offset:
+                self._shared.gaps[partition.topic_id, partition.index] = range(name.base_offset, start_offset)
                 lost = f"offsets {name.base_offset} to {start_offset - 1}"
                 self._runtime.report(
                     "error", f"{self._name}: {lost} are neither in the published segments nor in this log"

@@ -64,7 +64,7 @@ class Tiering:
         self._config = config
         self._replicas = replicas
         self._node_id = node_id
-        self._shared = Shared(runtime, metadata, channel, self.copies, cluster_id, self._interval_ms, self._count)
+        self._shared = Shared(runtime, metadata, channel, self.copies, cluster_id, self._interval_ms, self._count, {})
         self._removals = Removals(
             runtime,
             metadata,
@@ -120,6 +120,12 @@ class Tiering:
         if damaged := [key for key, found in findings.items() if found.incomplete and not found.has_none]:
             advice = "restore the objects, or delete their records; its log names the folders"
             yield OwnProblem("remote-data-missing", "misses objects of remote segments", advice, damaged)
+        for (topic_id, index), gap in self._shared.gaps.items():
+            topic = self._metadata.image.by_id.get(topic_id)
+            if topic is not None and 0 <= topic.partitions[index].remote.start_offset < gap.stop:
+                text = f"has lost the offsets {gap.start} to {gap.stop - 1} in a recovery, and consumers skip them"
+                advice = f"to end this message, delete the records below {gap.stop}, or restart the broker"
+                yield OwnProblem("remote-data-missing", text, advice, [(topic.name, index)])
 
     # when
 
