@@ -20,6 +20,7 @@ from importlib.util import find_spec
 from typing import Any
 
 import attrs
+import psycopg
 import uvloop
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
@@ -31,6 +32,7 @@ from tautolog.worker.routes.copying import worker_for
 from tautolog.worker.routes.file import parse
 
 PARTITIONS, KEYS = 4, 1000
+EFFECTS, INSERT = "CREATE TABLE effects (key bytea, value bytea)", "INSERT INTO effects VALUES (%s, %s)"
 Speed = tuple[float, float]
 """Messages a second of real time, and of processor time."""
 
@@ -93,11 +95,10 @@ def ours(store: str, batch: int | None = None) -> Callable[..., Coroutine[Any, A
 
 def inbox(server: postgresql_server.PostgresqlServer, kind: str) -> Callable[..., Coroutine[Any, Any, Speed]]:
     """Return the load for a worker that writes each message to a table: with an async handler, a plain one, or in batches."""
-    insert = "INSERT INTO effects VALUES (%s, %s)"
 
     async def measure(bootstrap: str, topic: str, group: str, messages: int) -> Speed:
         schema = server.schema()
-        schema.ask("CREATE TABLE effects (key bytea, value bytea)")
+        schema.ask(EFFECTS)
         # Single handlers stop after a tenth of the messages, so they should not pay for fetching the others.
         share, in_flight = (1, 10_000) if kind == "batches" else (10, 1000)
         worker = Worker(group, bootstrap=bootstrap, store=schema.url, guarantee="inbox", in_flight=in_flight)
@@ -108,11 +109,11 @@ def inbox(server: postgresql_server.PostgresqlServer, kind: str) -> Callable[...
                 worker.stop()
 
         async def single(message: Any) -> None:
-            await message.transaction.execute(insert, (message.key, message.value))
+            await message.transaction.execute(INSERT, (message.key, message.value))
             count(1)
 
         def plain(message: Any) -> None:
-            message.transaction.execute(insert, (message.key, message.value))
+            message.transaction.execute(INSERT, (message.key, message.value))
             count(1)
 
         async def batches(batch: Any) -> None:
@@ -129,6 +130,24 @@ def inbox(server: postgresql_server.PostgresqlServer, kind: str) -> Callable[...
         return speed
 
     return measure
+
+
+async def bare_inserts(server: postgresql_server.PostgresqlServer, _: str, __: str, ___: str, messages: int) -> Speed:
+    """The same inserts with psycopg alone: 16 tasks, one transaction for each row, and no Kafka."""
+    schema, watch = server.schema(), Watch(messages // 10)
+    schema.ask(EFFECTS)
+    numbers = iter(range(watch.messages))
+
+    async def insert(connection: psycopg.AsyncConnection) -> None:
+        async with connection:
+            for number in numbers:
+                await connection.execute(INSERT, (b"%d" % (number % KEYS), b"x" * 100))
+                await connection.commit()
+                watch.count(1)
+
+    connections = [await psycopg.AsyncConnection.connect(schema.url) for _ in range(16)]
+    await asyncio.gather(*map(insert, connections))
+    return watch.speed()
 
 
 async def routed(bootstrap: str, topic: str, group: str, messages: int) -> Speed:
@@ -198,6 +217,9 @@ def rows(redis: str | None, postgresql: postgresql_server.PostgresqlServer | Non
         found.append(Row({f"single-{name.lower()}": f"single handler, {name}"}, partial(run, ours(url))))
         found.append(Row({f"batches-{name.lower()}": f"batches of 500, {name}"}, partial(run, ours(url, 500))))
     kinds = {"single": "single handler", "plain": "single plain handler", "batches": "batches of 500"}
+    if postgresql:
+        title = "one transaction for each row, psycopg alone"
+        found.append(Row({"inbox-psycopg": title}, partial(run, partial(bare_inserts, postgresql))))
     for kind, title in kinds.items() if postgresql else ():
         found.append(Row({f"inbox-{kind}": f"{title}, PostgreSQL inbox"}, partial(run, inbox(postgresql, kind))))
     found.append(Row({"copies-aiokafka": "copies in transactions, aiokafka alone"}, partial(run, bare_copies)))

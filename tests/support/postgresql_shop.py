@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 
 from tautolog.worker.store import Partition, Progress, open_store
 
@@ -29,13 +30,14 @@ class Shop:
         self.held = self.run(self.store.lease([str(ORDERS)], "a", 100, force=True))
 
     @contextlib.asynccontextmanager
-    async def work(self, offset, *, awaited=False):
-        async with self.store.transaction(Progress({ORDERS: [range(offset, offset + 1)]}), self.held) as self.last:
+    async def work(self, offset, *, awaited=False, ready=math.inf):
+        progress = Progress({ORDERS: [range(offset, offset + 1)]}, ready=ready)
+        async with self.store.transaction(progress, self.held) as self.last:
             yield self.last.for_message(0, awaited=awaited)
 
-    def handle(self, handler, offset=0):
+    def handle(self, handler, offset=0, ready=math.inf):
         async def once():
-            async with self.work(offset) as connection:
+            async with self.work(offset, ready=ready) as connection:
                 return handler(connection)
 
         return self.run(once())

@@ -35,11 +35,13 @@ class Job:
         key: Jobs of a partition with the same key run one after another.
         messages: The unfinished messages.
         together: Whether the handler gets a batch as a whole, or its messages one by one.
+        ready: The `time.monotonic()` since which it waits for nothing but a free task.
         runner: The task that runs it.
 
     """
 
-    __slots__ = ("key", "messages", "partition", "runner", "together")
+    __slots__ = ("key", "messages", "partition", "ready", "runner", "together")
+    ready: float
     runner: HandlerTask
 
     def __init__(self, partition: Assigned, key: bytes | None, messages: list[Message]) -> None:

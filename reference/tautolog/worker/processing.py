@@ -310,6 +310,8 @@ class Processor:
         partition = job.partition
         finished = to_ranges(message.offset for message in claim.messages)
         progress = Progress(finished={partition.log: finished}, ids=list(claim.keys))
+        if job.together and not claim.keys:  # or else it may have waited for another run since then
+            progress.ready = job.ready
         called = False
         try:
             async with self._store.transaction(progress, {**partition.held, **claim.held}) as transaction:

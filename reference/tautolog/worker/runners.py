@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection
+from time import monotonic
 
 from tautolog.worker.assigned import Assigned, Job
 from tautolog.worker.errors import WorkerError
@@ -54,6 +55,7 @@ class Runners:
 
     def put(self, job: Job) -> None:
         """Run the job as soon as a task is free."""
+        job.ready = monotonic()
         self._jobs.append(job)
         if self._idle:
             self._wake_one()

@@ -58,7 +58,11 @@ class Proxy:
 
 
 @pytest.mark.parametrize(("arrives", "effects"), [("before", [0]), ("after", []), ("never", [])])
-def test_commit_without_an_answer_gets_a_definite_result(postgresql, run, stack, arrives, effects):
+@pytest.mark.parametrize("chained", [False, True])
+def test_commit_without_an_answer_gets_a_definite_result(
+    postgresql, run, stack, monkeypatch, arrives, effects, chained
+):
+    monkeypatch.setattr(module.Spares, "allowed", lambda *_: chained)
     shop, proxy = Shop(postgresql.schema(), run, stack), Proxy(postgresql.port, arrives)
     listener = run(asyncio.start_server(proxy.connect, "127.0.0.1", 0))
     stack.callback(listener.close)
@@ -66,7 +70,7 @@ def test_commit_without_an_answer_gets_a_definite_result(postgresql, run, stack,
     shop.use(shop.schema.url.replace(str(postgresql.port), str(listener.sockets[0].getsockname()[1])))
 
     async def insert():
-        async with shop.work(0, awaited=True) as connection:
+        async with shop.work(0, awaited=True, ready=0.0) as connection:
             await connection.execute(INSERT, [0])
 
     with contextlib.nullcontext() if effects else pytest.raises(RolledBack):
@@ -146,7 +150,7 @@ def test_store_works_behind_pgbouncer_in_transaction_mode(postgresql, run, stack
 
     async def many(first):
         for offset in range(first, 200, 10):
-            async with shop.work(offset, awaited=True) as connection:
+            async with shop.work(offset, awaited=True, ready=0.0) as connection:
                 for _ in range(7):  # psycopg would prepare it
                     await connection.execute(INSERT, [offset])
                     await connection.rollback()

@@ -10,6 +10,7 @@ crashes between two calls, its unsaved messages are processed again.
 from __future__ import annotations
 
 import json
+import math
 import re
 from abc import ABC, abstractmethod
 from bisect import bisect_right
@@ -159,6 +160,7 @@ class Progress:
         notes: the new notes of messages, by offset.
         open: True when a worker begins to run handlers for a partition, False when it has ended them.
         reopened: offsets that are no longer finished, because Redis has refused a command of their transaction.
+        ready: for `Store.transaction`, the `time.monotonic()` from which on the transaction could have begun.
 
     """
 
@@ -169,6 +171,7 @@ class Progress:
     notes: dict[Partition, dict[int, Note]] = Factory(dict)
     open: dict[Partition, bool] = Factory(dict)
     reopened: dict[Partition, list[int]] = Factory(dict)
+    ready: float = math.inf
 
     def partitions(self) -> set[Partition]:
         """The partitions with changes."""

@@ -47,7 +47,8 @@ from tautolog.worker.store.base import (
     without_login,
 )
 from tautolog.worker.store.postgresql_connection import ENDED, Run
-from tautolog.worker.store.postgresql_pool import Link, Pool, conninfo_of, described
+from tautolog.worker.store.postgresql_pool import Link, Pool, checked, conninfo_of, described
+from tautolog.worker.store.postgresql_spares import Spare, Spares
 
 log = logging.getLogger("tautolog.worker")
 
@@ -108,7 +109,9 @@ class PostgresqlStore(Store):
         self._fenced = ""  # the first arguments of the functions that lock the group
         self._own: Pool
         self._handlers: Pool
+        self._spares: Spares
         self._committed: dict[str, Committed] = {}
+        self._last_begun: Committed | None = None
         self._ending: set[asyncio.Task[None]] = set()
         self._next_cleaning = 0.0
         self._tickets = itertools.count(secrets.randbits(62))
@@ -117,6 +120,7 @@ class PostgresqlStore(Store):
         """Connect, and create the tables unless a schema of the `search_path` has them."""
         self._own = Pool(self._conninfo, self._name, OWN_CONNECTIONS)
         self._handlers = Pool(self._conninfo, self._name, math.inf)  # the worker limits the number of runs
+        self._spares = Spares(self._handlers, ANSWER_SECONDS)
         try:
             await self._find_tables()
         except BaseException as error:
@@ -135,6 +139,7 @@ class PostgresqlStore(Store):
                 task.cancel()
             self._own.close()
             self._handlers.close()
+            self._spares.close()
 
     async def load(self, partitions: Collection[Partition]) -> dict[Partition, Known]:
         """Read both tables in one statement, because a save moves offsets from one to the other."""
@@ -195,15 +200,15 @@ class PostgresqlStore(Store):
 
         Raises `RolledBack` after a deadlock, a serialisation failure or a broken connection, whatever the block has made of it.
         """
-        ticket = next(self._tickets)
+        spare = await self._spares.take()
+        ticket = spare.ticket if spare else next(self._tickets)
         leases = f"{_texts(held)},{_numbers(held.values())}"
-        locks = [ticket, *(_lock(self._schema, self._group, str(partition)) for partition in progress.finished)]
+        locks = [_lock(self._schema, self._group, str(partition)) for partition in progress.finished]
         committed = self._committed.get(str(next(iter(progress.finished)))) if len(progress.finished) == 1 else None
-        if committed and committed.held == held and time.monotonic() < committed.time + CHECKED_SECONDS:
-            first = "SELECT " + ",".join([f"pg_advisory_xact_lock_shared('{lock}')" for lock in locks])
-        else:
-            first = self._call("begin", self._group, leases, _numbers(locks))
-        begin = [first, f"DECLARE tautolog CURSOR WITH HOLD FOR SELECT {self._schema}.tautolog_refuse_commit()"]
+        recent = committed and committed.held == held and time.monotonic() < committed.time + CHECKED_SECONDS
+        backlog = committed and progress.ready <= committed.time
+        begin = self._beginning([ticket, *locks], None if recent else leases)
+        self._last_begun = committed
         opened = 0
 
         def beginning() -> str:
@@ -215,10 +220,13 @@ class PostgresqlStore(Store):
             comparing = self._saving(Progress(), held)
             return f"BEGIN ISOLATION LEVEL READ COMMITTED;{comparing};COMMIT;{statements}"
 
-        link, _ = await self._ask(self._handlers, beginning)
+        if spare and progress.ready <= spare.sent and spare.statements == beginning():
+            link = spare.link
+        else:
+            link, _ = await self._ask(self._handlers, beginning, spare.link if spare else None)
         if committed:
             committed.opened = opened
-        run = Run(link, begin, partial(self._abandon, ticket))
+        run, spare = Run(link, begin, partial(self._abandon, ticket)), None
         try:
             try:
                 yield run
@@ -230,19 +238,19 @@ class PostgresqlStore(Store):
             run.seal()
             _check_end(run)
             sent = time.monotonic()
-            try:
-                await link.ask(self._committing(progress, held, leases), COMMIT_SECONDS)
-            except psycopg.Error as error:
-                if not link.broken:
-                    raise self._refusal_of_commit(error) from None
-                if not await self._was_committed(ticket, progress):
-                    raise RolledBack(error) from None
+            statements = self._committing(progress, held, leases)
+            if backlog and self._last_begun is committed and self._spares.allowed(link):
+                following = next(self._tickets)  # the next run is probably of this partition, too
+                spare = Spare(link, following, ";".join(["BEGIN", *self._beginning([following, *locks], None)]), sent)
+                statements += f";{spare.statements}"
+            await self._commit(link, statements, ticket, progress)
             if committed:
                 ((committed.partition, finished),) = progress.finished.items()
                 committed.finished = union(committed.finished, finished)
                 committed.held, committed.time = held, sent
         except Exception:
             run.seal()
+            spare = None
             if committed:
                 committed.held = None
             if not run.revoked and not run.busy:
@@ -255,7 +263,10 @@ class PostgresqlStore(Store):
                 run.revoke()
             else:
                 run.revoked = True  # a late `revoke` must not close the connection of another run
-                self._handlers.give_back(link)
+                if spare and link.pgconn.transaction_status == pq.TransactionStatus.INTRANS:
+                    self._spares.keep(spare)
+                else:
+                    self._handlers.give_back(link)
 
     async def lease(self, names: Iterable[str], owner: str, seconds: float, *, force: bool = False) -> dict[str, int]:
         """Take or renew leases. Also end the open transactions of an earlier owner."""
@@ -337,15 +348,19 @@ class PostgresqlStore(Store):
             [(result.get_value(row, column) or b"").decode() for column in columns] for row in range(result.ntuples)
         ]
 
-    async def _ask(self, pool: Pool, statements: Callable[[], str]) -> tuple[Link, PGresult]:
-        """Take a connection, and send statements that may be repeated. The caller gives the connection back."""
+    async def _ask(self, pool: Pool, statements: Callable[[], str], begun: Link | None = None) -> tuple[Link, PGresult]:
+        """Take a connection, and send statements that may be repeated. The caller gives the connection back.
+
+        The first attempt uses `begun`, if there is one, and rolls its transaction back.
+        """
         while True:
             try:
-                link = await pool.take()
+                link, first = (begun, "ROLLBACK;") if begun else (await pool.take(), "")
             except psycopg.Error as error:
                 raise self._unavailable(error) from error
+            begun = None
             try:
-                return link, await link.ask(statements(), ANSWER_SECONDS)
+                return link, await link.ask(first + statements(), ANSWER_SECONDS)
             except psycopg.Error as error:
                 broken = link.broken
                 if error.sqlstate == READ_ONLY:  # a new connection may reach the new primary
@@ -367,6 +382,18 @@ class PostgresqlStore(Store):
         if error.sqlstate == WRITES_LOST:
             log.warning("%s: %s; their messages are processed again", self._name, described(error))
         return LeaseLost(described(error)) if error.sqlstate in {LEASE_LOST, WRITES_LOST} else None
+
+    async def _commit(self, link: Link, statements: str, ticket: int, progress: Progress) -> None:
+        """Return if the transaction is committed. An error after its `COMMIT` only concerns the spare transaction."""
+        try:
+            results = await link.exchange(statements, COMMIT_SECONDS)
+            if b"COMMIT" not in [result.command_status for result in results]:
+                checked(results)
+        except psycopg.Error as error:
+            if not link.broken:
+                raise self._refusal_of_commit(error) from None
+            if not await self._was_committed(ticket, progress):
+                raise RolledBack(error) from None
 
     def _refusal_of_commit(self, error: psycopg.Error) -> Exception:
         if _is_passing(error) or error.sqlstate in TIMED_OUT:
@@ -409,6 +436,14 @@ class PostgresqlStore(Store):
     def _call(self, function: str, *arguments: str) -> str:
         return f"SELECT {self._schema}.tautolog_{function}({','.join(arguments)})"
 
+    def _beginning(self, locks: list[int], leases: str | None) -> list[str]:
+        """The statements after `BEGIN`. Without `leases`, they check nothing."""
+        if leases is None:
+            first = "SELECT " + ",".join([f"pg_advisory_xact_lock_shared('{lock}')" for lock in locks])
+        else:
+            first = self._call("begin", self._group, leases, _numbers(locks))
+        return [first, f"DECLARE tautolog CURSOR WITH HOLD FOR SELECT {self._schema}.tautolog_refuse_commit()"]
+
     def _adding_ids(self, ids: Collection[str]) -> str:
         return self._call("add_ids", self._group, _numbers(map(_hash, ids)), str(KEEP_IDS_SECONDS)) if ids else ""
 
@@ -424,8 +459,8 @@ class PostgresqlStore(Store):
         if len(progress.finished) == 1 and not others:
             (((topic_id, number), finished),) = progress.finished.items()
             ends = _numbers([end for one in finished if one for end in (one.start, one.stop)])
-            finishing = self._call("finish", self._fenced, leases, _literal(_stored(topic_id)), f"{number:d}", ends)
-            adding = f"{finishing};{self._adding_ids(progress.ids)}"
+            arguments = f"{self._fenced},{leases},{_literal(_stored(topic_id))},{number:d},{ends}"
+            adding = f"CALL {self._schema}.tautolog_finish({arguments});{self._adding_ids(progress.ids)}"
         else:
             adding = self._saving(progress, held)
         return f"CLOSE tautolog;SET CONSTRAINTS ALL IMMEDIATE;RESET ROLE;{adding};COMMIT"

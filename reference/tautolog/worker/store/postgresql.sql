@@ -115,12 +115,20 @@ BEGIN
 END $$;
 
 -- Adds the finished offsets to the transaction of a handler. `_ends` has the start and the stop of each range.
-CREATE FUNCTION tautolog_finish(
+-- Each message needs it. So it is a procedure, whose call is not planned, and it does the work of tautolog_fence itself if it can.
+CREATE PROCEDURE tautolog_finish(
     _grp text, _lock bigint, _names text[], _tokens bigint[], _topic_id text, _number integer, _ends bigint[]
-) RETURNS void LANGUAGE plpgsql AS $$
+) LANGUAGE plpgsql AS $$
 DECLARE
-    done boolean := tautolog_fence(_grp, _lock, _names, _tokens);
+    done boolean := pg_advisory_xact_lock_shared(_lock) IS NULL;
 BEGIN
+    FOR place IN 1 .. cardinality(_names) LOOP
+        PERFORM FROM tautolog_leases WHERE grp = _grp AND name = _names[place] AND token = _tokens[place];
+        IF NOT FOUND OR current_setting('transaction_isolation') <> 'read committed' THEN
+            done := tautolog_fence(_grp, _lock, _names, _tokens);
+            EXIT;
+        END IF;
+    END LOOP;
     FOR place IN 1 .. cardinality(_ends) BY 2 LOOP
         INSERT INTO tautolog_commits AS old VALUES (_grp, _topic_id, _number, _ends[place], _ends[place + 1])
         ON CONFLICT (grp, topic_id, number, start) DO UPDATE SET stop = greatest(old.stop, excluded.stop);
@@ -242,7 +250,7 @@ DECLARE
 BEGIN
     FOREACH name IN ARRAY '{begin,finish,end,add_ids,save,lease,clean}'::text[] LOOP
         EXECUTE format(
-            'ALTER FUNCTION %1$I.%2$I SET search_path = %1$I SET enable_seqscan = off %3$s', current_schema(), 'tautolog_' || name,
+            'ALTER ROUTINE %1$I.%2$I SET search_path = %1$I SET enable_seqscan = off %3$s', current_schema(), 'tautolog_' || name,
             CASE WHEN name NOT IN ('begin', 'finish') THEN 'SET enable_bitmapscan = off SET jit = off SET lock_timeout = 5000' END
         );
     END LOOP;

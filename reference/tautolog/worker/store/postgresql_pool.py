@@ -64,6 +64,14 @@ def described(error: BaseException) -> str:
     return " ".join((primary or str(error)).split())
 
 
+def checked(results: list[PGresult]) -> PGresult:
+    """Raise the first error among these results, or else return the last one."""
+    for result in results:
+        if result.status == pq.ExecStatus.FATAL_ERROR:
+            raise psycopg.errors.error_from_result(result)
+    return results[-1]
+
+
 class Link:
     """One connection. `last_used` is None until it returns to its pool."""
 
@@ -79,6 +87,10 @@ class Link:
 
     async def ask(self, statements: str, seconds: float) -> PGresult:
         """Send statements, and return the result of the last one. Without a complete answer, the connection is closed."""
+        return checked(await self.exchange(statements, seconds))
+
+    async def exchange(self, statements: str, seconds: float) -> list[PGresult]:
+        """Like `ask`, but return all results. If the server has refused a statement, the last one is its error."""
         pgconn, loop = self.pgconn, asyncio.get_running_loop()
         deadline = loop.time() + seconds
         results: list[PGresult] = []
@@ -99,10 +111,7 @@ class Link:
             raise
         while pgconn.notifies():  # after a handler's LISTEN, libpq would collect them without an end
             pass
-        for result in results:
-            if result.status == pq.ExecStatus.FATAL_ERROR:
-                raise psycopg.errors.error_from_result(result)
-        return results[-1]
+        return results
 
     async def _ready(self, add: Callable[..., object], remove: Callable[[int], object], deadline: float) -> None:
         loop, number = asyncio.get_running_loop(), self.pgconn.socket
@@ -149,6 +158,11 @@ class Pool:
         self._refusal: tuple[float, str] = (0.0, "")
         self._warned = False
         self._closed = False
+
+    @property
+    def wanted(self) -> bool:
+        """Whether a returned connection would not become idle: callers wait for one, or the pool is closed."""
+        return bool(self._waiting) or self._closed
 
     async def take(self) -> Link:
         """Return a connection, which may have broken while it was idle. Raises `psycopg.Error` if there can be none."""
