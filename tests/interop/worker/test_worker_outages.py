@@ -173,7 +173,7 @@ async def set_limit(env, topic, limit):
     ("settings", "topics", "sentence"),
     [
         ({}, [], "has no handler"),
-        ({"store": "postgres://x"}, ["t"], "unknown store 'postgres://x'"),
+        ({"store": "mysql://x"}, ["t"], "unknown store 'mysql://x'"),
         ({"guarantee": "inbox"}, ["t"], "needs a store that takes effects"),
         ({"kafka": {"colour": "blue"}}, ["t"], "no such setting"),
         ({"kafka": {"enable_auto_commit": True}}, ["t"], "the worker chooses this setting itself"),
