@@ -119,7 +119,7 @@ def _print(recovery: Recovery, *, accepted: bool) -> None:
     if recovery.tiered:
         printing.line(f"the object store keeps old records, and may have lost ones, of: {_topics(recovery.tiered)}")
         printing.line(
-            "to save them, run before producers start: tautolog restore --remote-storage URL TOPIC --topic NEW"
+            "to save them, copy their folders in the store before the start; `tautolog restore` reads the copy"
         )
     if accepted:
         printing.line(f"recovered: start node {node_id}, then the others; the lost ones need empty data directories")

@@ -24,6 +24,7 @@ from support.tiered_topics import (
 )
 from tautolog.client.errors import Failed
 from tautolog.client.remote_restore.bucket import Bucket
+from tautolog.core.remote import keys
 from tautolog.core.remote.objects import decode_state, encode_state
 from tautolog.local.served import Served
 
@@ -165,6 +166,22 @@ def test_restore_follows_the_retention_of_a_cluster_that_still_runs(new, lost, m
     monkeypatch.setattr(Bucket, "get", get)
     code, said = restore(new, lost, "--topic", "moving")
     assert (code, partition(new, "moving")["start"]) == (0, start), said
+
+
+def test_description_that_its_cluster_has_replaced_is_read_again_for_its_partition_alone(new, lost, monkeypatch):
+    """With hundreds of partitions, some description is always replaced between the list of the topic and its read."""
+    real = Bucket.objects
+
+    async def objects(bucket, folder):
+        found = await real(bucket, folder)
+        if not folder.endswith("/0"):
+            state = files_of(lost, "json")[-1]
+            state.rename(lost / keys.state_key(str(state.parent.relative_to(lost)), keys.state_of(str(state)) + 1))
+        return found
+
+    monkeypatch.setattr(Bucket, "objects", objects)
+    code, said = restore(new, lost, "--check")
+    assert (code, "partition 0: offsets 0 to" in said) == (0, True), said
 
 
 def test_first_segment_that_is_missing_is_no_retention(new, lost):

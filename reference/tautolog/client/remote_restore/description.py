@@ -112,25 +112,35 @@ async def describe(bucket: Bucket, source: Source, limits: Mapping[int, Offsets]
     """Read the description of a topic. Raises `Failed` if a part of it is missing or damaged."""
     state_keys: dict[int, str] = {}
     marks: defaultdict[int, list[str]] = defaultdict(list)
-    for key in sorted(one.key for one in source.objects):
-        if found := re.fullmatch("([0-9]{1,9})/[^/]+", key.removeprefix(f"{source.folder}/")):
-            if keys.state_of(key) is not None:
-                state_keys[int(found[1])] = key
-            elif (upload := keys.upload_of(key)) is not None and upload[1] == keys.PUBLISHED:
-                marks[int(found[1])].append(key)
     states: dict[int, State] = {}
+
+    def note(objects: list[StoredObject]) -> None:
+        for key in sorted(one.key for one in objects):
+            if found := re.fullmatch("([0-9]{1,9})/[^/]+", key.removeprefix(f"{source.folder}/")):
+                if keys.state_of(key) is not None:
+                    state_keys[int(found[1])] = key
+                elif (upload := keys.upload_of(key)) is not None and upload[1] == keys.PUBLISHED:
+                    marks[int(found[1])].append(key)
+
+    async def newest_state(index: int) -> bytes:
+        """A cluster that still runs replaces it after each election and each move of the start."""
+        for _ in range(ATTEMPTS):
+            if (content := await bucket.get(state_keys[index])) is not None:
+                return content
+            marks[index].clear()
+            note(await bucket.objects(f"{source.folder}/{index}"))
+        raise Failed(f"{state_keys[index]} was just replaced by its cluster; run the command again")
 
     async def read_state(index: int) -> None:
         try:
-            if (content := await bucket.get(state_keys[index])) is None:
-                raise Loss(f"{state_keys[index]} was just replaced by its cluster; run the command again", index, -1)
-            states[index] = decode_state(content)
+            states[index] = decode_state(await newest_state(index))
         except RecordsError as error:
             if index not in limits:
                 advice = f"to restore the partition without it, name its first offset: --offsets {index}:START:"
                 raise Failed(f"{state_keys[index]} is damaged: {error}; {advice}") from None
 
-    await for_each(state_keys, read_state)
+    note(source.objects)
+    await for_each(list(state_keys), read_state)
     if not states:
         raise Failed(f"{source.folder} has no description that can be read")
     newest = states[max(states, key=lambda index: keys.state_of(state_keys[index]) or 0)]
