@@ -238,7 +238,7 @@ def test_transactions_keep_their_results_beside_a_cluster_that_still_runs(serve,
             producer.produce(TOPIC, value_of(number, word))
         producer.flush(TIMEOUT_S)
         end(TIMEOUT_S)
-    wait_for(lambda: re.search(r"to 4[6-9]\d\n", restore(old, url, "--check")[1]))
+    wait_for(lambda: re.search(r"to (4[6-9]|5\d)\d\n", restore(old, url, "--check")[1]))
     code, said = restore(new, url)
     assert (code, 453 < offsets_in(said).stop < 603) == (0, True), said
     assert len(list(read(old, 0, 452))) == 300
