@@ -11,7 +11,6 @@ import contextlib
 import gc
 import logging
 import os
-import resource
 import signal
 import socket
 from collections.abc import Callable, Mapping
@@ -31,6 +30,7 @@ from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.security.audit import AUDIT
 from tautolog.core.services import CLIENTS
 from tautolog.core.store_calls import URL
+from tautolog.descriptors import raise_limit
 from tautolog.net import allocator, collector
 from tautolog.net.addresses import WILDCARDS, join, read_voters, write_listeners, write_voters
 from tautolog.net.calls import Secured
@@ -192,7 +192,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
     `ready` is called once with the bootstrap address. Raises `Refused` when the broker cannot start.
     """
     gc.disable()  # objects that are created during the start are not garbage
-    descriptors = _raise_descriptors()
+    descriptors = raise_limit()
     with contextlib.ExitStack() as stack:
         listeners = _Listeners(options, stack)
         web = _serve_http(options, stack)
@@ -433,17 +433,6 @@ def _fast_loop() -> Callable[[], asyncio.AbstractEventLoop] | None:
         return None
     factory: Callable[[], asyncio.AbstractEventLoop] = uvloop.new_event_loop
     return factory
-
-
-def _raise_descriptors() -> int:
-    """Increase the limit of file descriptors, and return it. Each connection and each segment needs one."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = 65_536 if hard == resource.RLIM_INFINITY else min(hard, 65_536)
-    if soft < wanted:
-        with contextlib.suppress(OSError, ValueError):
-            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-            return wanted
-    return soft
 
 
 def _advertised(host: str) -> str:

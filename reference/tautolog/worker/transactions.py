@@ -23,6 +23,7 @@ from aiokafka import AIOKafkaProducer, TopicPartition
 from aiokafka.errors import KafkaError, MessageSizeTooLargeError, UnknownError, UnknownTopicOrPartitionError
 from aiokafka.structs import OffsetAndMetadata
 
+from tautolog import descriptors
 from tautolog.worker import kafka
 from tautolog.worker.assigned import Assigned
 from tautolog.worker.dead_letters import UNKNOWN_SECONDS, UNKNOWN_TRIES, may_be_refusal, one_line
@@ -37,6 +38,8 @@ TRANSACTION_SECONDS = 60.0
 """Kafka aborts a transaction after this time."""
 FAILED = (KafkaError, TimeoutError, AssertionError)
 """Errors of a failed transaction. aiokafka asserts that a partition exists."""
+CONNECTIONS = 3
+"""The usual connections of a producer: to its two coordinators, and to a leader."""
 ANSWER_SECONDS = 2.0
 """How long a failed transaction waits for the answers to its other records."""
 
@@ -67,11 +70,22 @@ class Transactions:
         self._store = store
         self._failed = failed
         self._refused = refused
+        self._warned = False
         self._producers: dict[TopicPartition, AIOKafkaProducer] = {}
 
     async def open(self, partitions: Collection[TopicPartition]) -> None:
         """Fence the earlier owners of these partitions."""
         new = [partition for partition in partitions if partition not in self._producers]
+        count, limit = len(self._producers) + len(new), descriptors.raise_limit()
+        if count * CONNECTIONS > limit and not self._warned:  # aiokafka would try to connect for ever, and say nothing
+            self._warned = True
+            log.warning(
+                "%d partitions need about %d connections, but this process may open only %d files: "
+                "raise `ulimit -Hn`, or run more processes",
+                count,
+                count * CONNECTIONS,
+                limit,
+            )
         for error in await asyncio.gather(*map(self._open, new), return_exceptions=True):
             if error is not None:
                 raise error

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import resource
 from types import SimpleNamespace
 
 import pytest
@@ -120,3 +121,15 @@ def test_smallest_dead_letter_is_not_tried_again_at_once():
 def test_timeout_has_a_reason():
     _, failed = fail_to_commit(Record("invoices", {}), TimeoutError())
     assert failed == ["the transaction of orders-0 failed: TimeoutError"]
+
+
+@pytest.mark.parametrize(("hard", "warned"), [(4096, False), (1024, True)])
+def test_many_partitions_get_file_descriptors_or_a_warning(monkeypatch, caplog, hard, warned):
+    """Without them, aiokafka tries to connect for ever, and says nothing."""
+    limits = [(1024, hard)]
+    monkeypatch.setattr(resource, "getrlimit", lambda _: limits[-1])
+    monkeypatch.setattr(resource, "setrlimit", lambda _, new: limits.append(new))
+    transactions = Transactions("g", lambda _: Producer(None), None, None, None, set())
+    asyncio.run(transactions.open([TopicPartition("orders", number) for number in range(500)]))
+    assert limits[-1] == (hard, hard)
+    assert ("raise `ulimit -Hn`" in caplog.text) == warned
