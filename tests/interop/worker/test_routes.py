@@ -108,7 +108,7 @@ def test_no_target_gets_a_record_that_one_of_them_refuses_and_the_others_do_not_
 
 
 def test_created_target_takes_what_its_source_takes_also_through_a_second_route(bootstrap, run):
-    env = Environment(bootstrap)
+    env = Environment(bootstrap, partitions=3)
     middle, last = f"{env.topic}-middle", f"{env.topic}-last"
     worker = router(env, {"from": middle, "everything": True, "to": last}, {"everything": True, "to": middle})
 
