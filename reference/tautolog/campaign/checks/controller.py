@@ -293,9 +293,8 @@ class Decisions(Rule):
         if problem := _wrong_move(old, new):
             fail(problem)
         # A last leader with a new disk has nothing, so another replica takes its place.
-        replaced = (
-            self._emptied in {old.leader, *old.isr, *old.last_known_elr} and len({*old.replicas} - {*old.adding}) > 1
-        )
+        heirs = {*old.replicas} - {*old.adding, self._emptied}
+        replaced = self._emptied in {old.leader, *old.isr, *old.last_known_elr} and bool(heirs)
         if problem := _wrong_last_leader(image, old, new, self._lost, replaced=replaced):
             fail(problem)
         if old.recovering and not new.recovering and self._proposal is None:
