@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from tautolog.campaign.checks.logs import Entry
 from tautolog.campaign.checks.observer import Node, Replica, Rule
 from tautolog.core.records.batch import MAX_SEQUENCE
 from tautolog.sim.guarantees import Guarantee
 
 
-def _last_batches(replica: Replica) -> dict[int, Entry]:
+def _last_batches(replica: Replica, nodes: Iterable[Node]) -> dict[int, Entry]:
     """The last batch of each producer. A replica must also know those that only the object store has."""
     first, start = replica.first, replica.start
     if first >= start or start > replica.partition.remote.end_offset:
         return replica.last_of
+    # A follower begins an empty log at a start that its own metadata may not have yet. The producers of deleted records are gone then.
+    others = (other for node in nodes for other in node.replicas.values() if other.committed is replica.committed)
+    first = max([first, *(other.partition.remote.start_offset for other in others)])
     return {key: last for key, last in replica.committed.last_of.items() if first < last.end <= start} | replica.last_of
 
 
@@ -22,7 +27,7 @@ class Sequences(Rule):
     def appending(self, replica: Replica, entry: Entry) -> None:
         """The epoch does not go back, and the sequence numbers continue."""
         batch = entry.batch
-        last = _last_batches(replica).get(batch.producer_id)
+        last = _last_batches(replica, self.observer.nodes.values()).get(batch.producer_id)
         if last is None or not self._is_known(replica, last):
             return
         what = f"producer {batch.producer_id} appends offset {entry.base} in epoch {batch.producer_epoch}"
@@ -56,7 +61,7 @@ class Sequences(Rule):
         """A replica forgets a producer only when it has expired."""
         for replica in node.replicas.values():
             known = replica.log.producers.producers
-            for producer_id, last in _last_batches(replica).items():
+            for producer_id, last in _last_batches(replica, self.observer.nodes.values()).items():
                 if producer_id not in known and self._is_known(replica, last):
                     text = f"producer {producer_id} is forgotten before producer.id.expiration.ms has passed"
                     replica.fail(text, Guarantee.NO_EARLY_EXPIRY)
