@@ -84,15 +84,16 @@ class Bench:
                     self._create(served, f"{kind}-{size}", tiered=kind == "tiered")
                 for turn in range(self._rounds):
                     for kind in sorted(speeds, reverse=bool(turn % 2)):
-                        used_s = processor_s(served.pid)
+                        used_s = _used_s(served)
                         count, *found = self._write(served, f"{kind}-{size}", size, total_bytes)
-                        speeds[kind].append([*found, 1e9 * (processor_s(served.pid) - used_s) / count / size])
-                (plain, _, plain_ms), (tiered, uploads, tiered_ms) = (
+                        speeds[kind].append([*found, *(1e9 * one / count / size for one in _used_s(served, used_s))])
+                (plain, _, plain_ms, plain_loop_ms), (tiered, uploads, tiered_ms, tiered_loop_ms) = (
                     map(statistics.median, zip(*speeds[kind], strict=True)) for kind in speeds
                 )
                 figure = (
                     f"{tiered:.0f} MB/s, which is {tiered / plain:.0%}; {uploads:.0f} MB/s until all is uploaded; "
-                    f"{tiered_ms:.1f} ms of the broker's processor time for each MB instead of {plain_ms:.1f} ms"
+                    f"{tiered_ms:.1f} ms of the broker's processor time for each MB instead of {plain_ms:.1f} ms, "
+                    f"and in its event loop {tiered_loop_ms:.1f} ms instead of {plain_loop_ms:.1f} ms"
                 )
                 yield _row(
                     f"producing records of {size} bytes", figure, "90% of a plain topic", met=tiered >= 0.9 * plain
@@ -105,16 +106,16 @@ class Bench:
             for _ in range(self._rounds):
                 served.restart()  # it forgets its cache
                 with Consumer(served.bootstrap, "old", {}) as consumer:
-                    began, used_s = time.perf_counter(), processor_s(served.pid)
+                    began, used_s = time.perf_counter(), _used_s(served)
                     consumer.start(0)
                     if consumer.receive() != (0, values(1000)[0]):
                         raise OSError("the first record is not the one that was sent")
                     consumer.skip(count - 1)
                     seconds = time.perf_counter() - began
                 speeds.append(count * 1000 / MB / seconds)
-                shares.append((processor_s(served.pid) - used_s) / seconds)
-        speed, share = statistics.median(speeds), statistics.median(shares)
-        figure = f"{speed:.0f} MB/s; the broker uses {share:.0%} of a core"
+                shares.append([one / seconds for one in _used_s(served, used_s)])
+        speed, share, loop_share = map(statistics.median, (speeds, *zip(*shares, strict=True)))
+        figure = f"{speed:.0f} MB/s; the broker uses {share:.0%} of a core, its event loop {loop_share:.0%}"
         yield _row(f"reading {count // 1000} MB of old data", figure, "150 MB/s", met=speed >= 150)
 
     def replacing(self) -> Rows:
@@ -138,6 +139,11 @@ class Bench:
         )
         figure = f"{memory[0]:.0f} MB and {memory[1]:.0f} MB; {_entry_bytes()} bytes for each segment"
         yield _row(f"memory of that broker, {sizes}", figure, "at most 20% more", met=memory[1] < 1.2 * memory[0])
+
+
+def _used_s(served: Served, before: tuple[float, float] = (0, 0)) -> tuple[float, float]:
+    """The processor time of the broker since `before`, and that of the thread of its event loop."""
+    return processor_s(served.pid) - before[0], processor_s(served.pid, main_thread=True) - before[1]
 
 
 def _replace(served: Served, leader: int) -> float:

@@ -6,9 +6,10 @@ import os
 from pathlib import Path
 
 
-def processor_s(pid: int) -> float:
-    """The processor time of a running process with all its threads, in the kernel too."""
-    fields = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
+def processor_s(pid: int, *, main_thread: bool = False) -> float:
+    """The processor time of a running process with all its threads, or of its main thread, in the kernel too."""
+    path = f"/proc/{pid}/task/{pid}/stat" if main_thread else f"/proc/{pid}/stat"
+    fields = Path(path).read_text(encoding="utf-8").rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
