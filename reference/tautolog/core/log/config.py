@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import NamedTuple
 
 from tautolog.core.records.codecs import Codec
@@ -78,15 +79,21 @@ class LogConfig(NamedTuple):
     @property
     def local(self) -> LogConfig:
         """For a tiered topic: the configs whose retention is that of the local copies of remote records."""
-        limits = (self.retention_ms, self.retention_bytes) if self.deletes else (-1, -1)
-        own = (self.local_retention_ms, self.local_retention_bytes)
-        ms, size = (
-            total if local == AS_RETENTION or self.remote_log_copy_disable else local
-            for total, local in zip(limits, own, strict=True)
-        )
-        return self._replace(cleanup_policy=("delete",), retention_ms=ms, retention_bytes=size)
+        return _local(self)
 
     @property
     def roll_ms(self) -> int:
         """The maximum age of the active segment: `segment.ms`, or less if records must be compacted earlier."""
         return min(self.segment_ms, self.max_compaction_lag_ms) if self.compacts else self.segment_ms
+
+
+@lru_cache(maxsize=64)
+def _local(config: LogConfig) -> LogConfig:
+    """Each look at a tiered partition needs this several times."""
+    limits = (config.retention_ms, config.retention_bytes) if config.deletes else (-1, -1)
+    own = (config.local_retention_ms, config.local_retention_bytes)
+    ms, size = (
+        total if local == AS_RETENTION or config.remote_log_copy_disable else local
+        for total, local in zip(limits, own, strict=True)
+    )
+    return config._replace(cleanup_policy=("delete",), retention_ms=ms, retention_bytes=size)

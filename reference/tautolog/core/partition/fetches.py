@@ -33,6 +33,7 @@ from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHO
 from tautolog.core.partition.sessions import Asked, Found, Sessions, Wanted
 from tautolog.core.partition.waiting import WaitingFetches, Watched
 from tautolog.core.quotas import CONSUMED, Quotas
+from tautolog.core.remote.turns import Turns
 from tautolog.core.runtime import Runtime
 
 READ_COMMITTED: Final = 1
@@ -200,6 +201,7 @@ class Fetches:
         fetch.follow_ups.clear()
         fetch.loading.clear()
         plain = fetch.replica_id < 0 and not fetch.rack
+        turns: Turns | None = None
         for wanted in fetch.wanted:
             request = wanted.request
             partition = partitions.get((wanted.topic or "", wanted.index))
@@ -212,11 +214,13 @@ class Fetches:
             else:
                 limit = min(request.partition_max_bytes, left)
                 reader = self._preferred(partition, request.fetch_offset, fetch.rack) if fetch.rack else NO_REPLICA
+                if request.fetch_offset < partition.log.start_offset and turns is None:
+                    turns = self._turns(fetch)
                 data = read_partition(
                     partition,
                     request,
                     0 if reader >= 0 else limit,
-                    self._replicas.remote_reads,
+                    turns or self._replicas.remote_reads,
                     fetch.loading,
                     at_least_one=at_least_one and reader < 0,
                     committed=fetch.committed,
@@ -239,6 +243,14 @@ class Fetches:
                 fetch.urgent = True
             found.append((wanted, data))
         fetch.size = size
+
+    def _turns(self, fetch: Fetch) -> Turns:
+        positions = []
+        for wanted in fetch.wanted:
+            partition = self._replicas.partitions.get((wanted.topic or "", wanted.index))
+            if partition is not None and wanted.request.fetch_offset < partition.log.start_offset:
+                positions.append((partition, wanted.request.fetch_offset))
+        return Turns(self._replicas.remote_reads, positions, fetch.max_bytes)
 
     def _note_read(self, fetch: Fetch, partition: Partition, request: FetchPartition, data: PartitionData) -> None:
         """Keep what `_answer` needs to know of the last read of this partition's log."""

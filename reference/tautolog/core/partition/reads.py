@@ -18,6 +18,7 @@ from tautolog.core.ports import StorageError
 from tautolog.core.records.batch import HEADER_SIZE, parse
 from tautolog.core.remote.cache import NotLoaded, Unreadable
 from tautolog.core.remote.reading import Read, RemoteReads
+from tautolog.core.remote.turns import Turns
 
 MOST_LOADING: Final = 32
 """The partitions of one fetch that wait for the store. The others come later, because each arrival lets the fetch read all again."""
@@ -46,7 +47,7 @@ def read_partition(
     partition: Partition,
     wanted: FetchPartition,
     max_bytes: int,
-    remote: RemoteReads,
+    remote: RemoteReads | Turns,
     loading: list[Watched],
     *,
     at_least_one: bool,

@@ -156,6 +156,15 @@ class Cache:
         entry = self._entries.get(wanted.range)
         return None if entry is None or entry.value is None else self.get(wanted)
 
+    def touch(self, wanted: Range) -> Entry[Any] | None:
+        """Return the entry of a range in any state, if there is one. A reader still needs it, so others are evicted first."""
+        entry = self._entries.get(wanted)
+        if entry is not None:
+            entry.asked_ms = self._runtime.now.monotonic_ms
+            if entry in self._evictable:
+                self._evictable.move_to_end(entry)
+        return entry
+
     def read_ahead(self, wanted: Entry[Any]) -> bool:
         """Read a range if no reader must wait for that. Return whether it is known now."""
         if wanted.range in self._entries:

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
+from collections import OrderedDict
 from collections.abc import Iterator
 from functools import cached_property, partial
 from itertools import islice
 from struct import Struct
-from typing import Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log import producers
@@ -24,7 +25,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.records.batch import HEADER_SIZE, OVERHEAD, parse
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote import keys
-from tautolog.core.remote.cache import Cache, Entry, Range
+from tautolog.core.remote.cache import Cache, Entry, NotLoaded, Range
 from tautolog.core.remote.damage import RemoteDamage
 from tautolog.core.remote.objects import Chunk, Index, decode_index
 from tautolog.core.remote.port import ObjectStore
@@ -42,6 +43,7 @@ _OVERHEAD: Final = 1024
 """The memory of an entry, besides its bytes."""
 _DECODED: Final = 8
 """A decoded index takes this many times its bytes."""
+_POSITIONS_KEPT: Final = 4096
 
 T = TypeVar("T")
 
@@ -97,18 +99,46 @@ class RemoteReads:
         self.sent_bytes = 0
         self.read_end = 0
         """The offset after the batches of the last `read` that returned some."""
+        self._awaited: OrderedDict[tuple[bytes, int, int], Range] = OrderedDict()  # by topic id, partition and offset
 
     def read(
-        self, partition: Partition, offset: int, max_bytes: int, end_offset: int, *, at_least_one: bool
+        self,
+        partition: Partition,
+        offset: int,
+        max_bytes: int,
+        end_offset: int,
+        *,
+        at_least_one: bool,
+        ahead: int = CHUNKS_AHEAD,
     ) -> Read | None:
-        """Return what `Log.read` would. None means that the store has no batch from `offset` on."""
+        """Return what `Log.read` would. None means that the store has no batch from `offset` on.
+
+        At the end of a chunk, up to `ahead` further ones are read.
+        """
         segments = partition.remote.segments
-        for place in range(partition.remote.place_of(offset), len(segments)):
-            index = self.cache.get(self._index(partition, segments[place]))
-            self.cache.used(index)
-            if _value(index).place_of(offset) < len(_value(index).chunks):
-                return self._read(partition, segments[place], index, offset, max_bytes, end_offset, at_least_one)
+        try:
+            for place in range(partition.remote.place_of(offset), len(segments)):
+                index = self.cache.get(self._index(partition, segments[place]))
+                self.cache.used(index)
+                if _value(index).place_of(offset) < len(_value(index).chunks):
+                    segment = segments[place]
+                    return self._read(partition, segment, index, offset, max_bytes, end_offset, at_least_one, ahead)
+        except NotLoaded as missing:
+            self._await(partition, offset, missing.entry.range)
+            raise
         return None
+
+    def awaited(self, partition: Partition, offset: int) -> Entry[Any] | None:
+        """Return the entry that a read at this offset has asked for, or that a read up to it has not used up, if the cache has it."""
+        wanted = self._awaited.get((partition.topic_id, partition.index, offset))
+        return None if wanted is None else self.cache.touch(wanted)
+
+    def _await(self, partition: Partition, offset: int, wanted: Range) -> None:
+        position = partition.topic_id, partition.index, offset
+        self._awaited[position] = wanted
+        self._awaited.move_to_end(position)
+        if len(self._awaited) > _POSITIONS_KEPT:
+            self._awaited.popitem(last=False)
 
     def _read(
         self,
@@ -119,6 +149,7 @@ class RemoteReads:
         max_bytes: int,
         end_offset: int,
         at_least_one: bool,  # noqa: FBT001  # passed on
+        ahead: int,
     ) -> Read:
         """Read from one segment: a part of a chunk, and the whole chunks after it that fit and are in memory."""
         chunks, aborted = _value(index)
@@ -130,13 +161,14 @@ class RemoteReads:
             parts.append(part)
             size += len(part)
             if offset < chunks[place].end_offset:
+                self._await(partition, offset, entry.range)
                 break
             self.cache.used(entry)
             place, entry = place + 1, None
             if place < len(chunks) and size + chunks[place].size <= min(max_bytes, MOST_JOINED):
                 entry = self.cache.peek(self._batches(partition, segment, chunks[place], index))
         else:
-            all(map(self.cache.read_ahead, islice(self._following(partition, offset), CHUNKS_AHEAD)))
+            all(map(self.cache.read_ahead, islice(self._following(partition, offset), ahead)))
         if not size:
             return Read(b"", offset, [])
         self.sent_bytes += size

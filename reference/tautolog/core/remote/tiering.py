@@ -28,7 +28,7 @@ from tautolog.core.remote import policy
 from tautolog.core.remote.leading import Leading, Shared
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.removals import Removals
-from tautolog.core.remote.uploads import Copies
+from tautolog.core.remote.uploads import WHOLE_SHARE, Copies, share_of
 from tautolog.core.runtime import Runtime
 from tautolog.core.slices import FILE, RECORD, Job, Work
 from tautolog.core.store_calls import URL
@@ -37,7 +37,8 @@ from tautolog.core.topic_partition import TopicPartition
 
 INTERVAL: Final = "remote.log.manager.task.interval.ms"
 COPIES_AT_ONCE: Final = 2
-UPKEEPS_AT_ONCE: Final = 2
+"""Of large segments. A small one mostly waits for answers and needs little memory, so it counts as a fraction."""
+UPKEEPS_AT_ONCE: Final = 8
 _FIRST_POLL_MS: Final = 10
 _LONGEST_POLL_MS: Final = 1000
 
@@ -145,6 +146,8 @@ class Tiering:
             if key in self._tiered or self._is_tiered(key):
                 self._tiered[key] = None
                 self.look(key)
+                if key in self._leading:  # a published upload makes room now, and not after a look at all that are due
+                    self._runtime.after(0, self._leading[key].wake)
         if self._tiered and self._round is None:
             self._look_at_all_later()
         self._removals.look()
@@ -294,27 +297,32 @@ class Tiering:
             yield from log.checkpointing()
         if Protection.REMOTE_COPY_BEFORE_DELETE in self._runtime.without:
             yield from log.deleting_expired(self._runtime.now, lambda: log.end_offset)
-        yield from log.deleting_expired(
-            self._runtime.now, lambda: min(_deletable_below(partition), log.checkpointed_to)
-        )
+
+        def remote_end() -> int:
+            return min(_deletable_below(partition), log.checkpointed_to)
+
+        # Most looks find no segment that may go, and a broker makes thousands in a round.
+        if log.size_bytes and log.integrity.end_of(log.segments[0]) <= max(remote_end(), log.start_offset):
+            yield from log.deleting_expired(self._runtime.now, remote_end)
 
     def _begin_tasks(self) -> None:
         """Partitions take turns, each with one segment."""
-        while self._to_copy and self._copying < COPIES_AT_ONCE:
+        while self._to_copy and self._copying < COPIES_AT_ONCE * WHOLE_SHARE:
             leading = _take(self._to_copy)
             with suppress(StorageError):  # the next look reports it
                 segment = leading.next_segment() if leading.current else None
                 if segment is not None and leading.is_stable(segment):
-                    self._copying += 1
-                    leading.begin_copy(segment, partial(self._copied, leading))
+                    share = share_of(leading.partition.log, segment.size)
+                    self._copying += share
+                    leading.begin_copy(segment, partial(self._copied, leading, share))
         while self._to_keep and self._keeping < UPKEEPS_AT_ONCE:
             leading = _take(self._to_keep)
             if leading.current and leading.needs_upkeep:
                 self._keeping += 1
                 leading.begin_upkeep(partial(self._kept, leading))
 
-    def _copied(self, leading: Leading) -> None:
-        self._copying -= 1
+    def _copied(self, leading: Leading, share: int) -> None:
+        self._copying -= share
         self.look((leading.partition.topic, leading.partition.index))
 
     def _kept(self, leading: Leading) -> None:

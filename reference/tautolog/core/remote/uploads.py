@@ -8,6 +8,7 @@ first one arrives later.
 from __future__ import annotations
 
 from functools import partial
+from io import BytesIO
 from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
@@ -34,8 +35,23 @@ CHUNK_BYTES: Final = 1 << 20
 PART_BYTES: Final = 8 << 20
 MOST_ABORTED: Final = 10_000
 """A segment ends early after this number of aborted transactions, because a reader decodes its index in one step."""
-OPEN_PUTS: Final = 3
-"""The puts of one upload that may wait for their answer while it reads the next part."""
+OPEN_PUTS: Final = 6
+"""The puts of a broker that may wait for their answer. One upload may use all of them, but each other one may still have one."""
+WHOLE_SHARE: Final = 8
+
+
+def _sizes(log: Log) -> tuple[int, int]:
+    """Return the sizes of a chunk and of a part.
+
+    Only `internal.segment.bytes` makes segments smaller than a chunk. They are for tests, which need several chunks and parts.
+    """
+    size = log.config.segment_bytes
+    return (CHUNK_BYTES, PART_BYTES) if size >= CHUNK_BYTES else (size // 6, size // 3)
+
+
+def share_of(log: Log, size: int) -> int:
+    """Return how much memory the upload of `size` bytes takes, from 1 to `WHOLE_SHARE` for one with full parts."""
+    return min(1 + WHOLE_SHARE * size // _sizes(log)[1], WHOLE_SHARE)
 
 
 class Copies:
@@ -46,6 +62,7 @@ class Copies:
         self.store = store
         self.copied_bytes = 0
         self.errors = 0
+        self.open_puts = 0
         self._limit = RateLimit(runtime, config, "remote.log.manager.copy")
 
     def admitting(self, task: Task, size: int) -> Work:
@@ -71,8 +88,8 @@ class Upload:
         self._producers = producers
         self._chunks: list[Chunk] = []
         self._epochs: list[EpochStart] = []
-        self._part: list[Buffer] = []
-        self._part_size = self._parts = self._open = 0
+        self._part = BytesIO()  # takes each chunk while that is in the processor's cache; `getvalue` makes no copy
+        self._parts = self._open = 0
         self._stopped: Action | None = None
 
     def stop(self, then: Action) -> None:
@@ -84,21 +101,19 @@ class Upload:
     def copying(self, end_offset: int, modified_ms: int) -> Steps[RemoteSegment]:
         """Copy batches below `end_offset`, at least one, and return when the store has all objects. Raises `StorageError`."""
         log, name = self._log, self._name
-        # Only `internal.segment.bytes` makes segments smaller than a chunk. They are for tests, which need several chunks and parts.
-        size = log.config.segment_bytes
-        chunk_bytes, part_bytes = (CHUNK_BYTES, PART_BYTES) if size >= CHUNK_BYTES else (size // 6, size // 3)
+        chunk_bytes, part_bytes = _sizes(log)
         offset = max(name.base_offset, log.start_offset)
         while records := log.read_checked(offset, chunk_bytes, end_offset, at_least_one=True):
             offset = log.read_end
             yield from self._adding(records, offset)
-            if self._part_size >= part_bytes:
+            if self._part.tell() >= part_bytes:
                 yield from self._ending_part()
             if len(self._producers.aborted) >= MOST_ABORTED:
                 break
         end_offset = (
             offset  # so that the last leader epoch is that of the record before the end, also after a compaction
         )
-        if self._part:
+        if self._part.tell():
             yield from self._ending_part()
         aborted = log.producers.aborted_between(name.base_offset, end_offset)
         index = encode_index(name.upload_id, Index(self._chunks, aborted))
@@ -130,14 +145,13 @@ class Upload:
                 epochs.append(EpochStart(batch.leader_epoch, batch.base_offset if epochs else self._name.base_offset))
             self._producers.observe(batch, records)
             yield cost + RECORD
-        self._chunks.append(Chunk(end_offset, self._parts, self._part_size, len(records), crc32c(records), newest))
-        self._part.append(records)
-        self._part_size += len(records)
+        self._chunks.append(Chunk(end_offset, self._parts, self._part.tell(), len(records), crc32c(records), newest))
+        self._part.write(records)
         yield bytes_cost(len(records))
 
     def _ending_part(self) -> Work:
-        key, data = keys.part_key(self._folder, self._name, self._parts), b"".join(self._part)
-        self._part, self._part_size, self._parts = [], 0, self._parts + 1
+        key, data = keys.part_key(self._folder, self._name, self._parts), self._part.getvalue()
+        self._part, self._parts = BytesIO(), self._parts + 1
         yield from self._putting(key, data)
 
     def _encoding_producers(self, end_offset: int) -> Steps[bytes]:
@@ -148,9 +162,10 @@ class Upload:
         return producers.encode()
 
     def _putting(self, key: str, data: bytes) -> Work:
-        yield from self._task.until(lambda: self._open < OPEN_PUTS)
+        yield from self._task.until(lambda: not self._open or self._copies.open_puts < OPEN_PUTS)
         yield from self._copies.admitting(self._task, len(data))
         self._open += 1
+        self._copies.open_puts += 1
         self.keys.append(key)
         self._put(key, data, 0)
 
@@ -173,5 +188,6 @@ class Upload:
 
     def _put_ended(self) -> None:
         self._open -= 1
+        self._copies.open_puts -= 1
         if self._stopped is not None and not self._open:
             self._stopped()

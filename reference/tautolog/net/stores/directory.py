@@ -9,6 +9,7 @@ the mount point, and the next mount would hide them.
 
 from __future__ import annotations
 
+import _thread
 import asyncio
 import errno
 import os
@@ -67,7 +68,7 @@ class DirectoryStore:
             raise StoreError("the file system does not answer")
         future: Future[StoreOutcome] = Future()
         future.set_running_or_notify_cancel()
-        threading.Thread(target=self._run, args=(request, future), daemon=True).start()
+        _thread.start_new_thread(self._run, (request, future))  # `Thread.start` blocks the loop until the thread runs
         return await asyncio.wrap_future(future)
 
     def _run(self, request: StoreRequest, future: Future[StoreOutcome]) -> None:
