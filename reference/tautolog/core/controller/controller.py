@@ -299,8 +299,8 @@ class Controller:
         if isinstance(records, Refusal):
             return records
         records = [*config_changes.no_longer_eligible(self.image, kind, resource, records), *records]
-        if kind == Resource.TOPIC:
-            records += remote_logs.switched_off(self.image.topics[resource], records, self.next_offset)
+        if kind == Resource.TOPIC and (topic := self.image.topics.get(resource)) is not None:
+            records += remote_logs.switched_off(topic, records, self.next_offset)
         return self._check_count(records) if validate_only else self.write(records)
 
     def topic_setting(self, topic: Topic, name: str) -> str:
