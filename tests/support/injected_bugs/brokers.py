@@ -93,8 +93,8 @@ def answers_before_the_sync(patch):
 def loses_the_last_batch_in_recovery(patch):
     real = Log.opening
 
-    def open_log(self, now):
-        yield from real(self, now)
+    def open_log(self, now, **options):
+        yield from real(self, now, **options)
         if self.end_offset > 1 and not self.folder.startswith("__"):
             self._cut(self.end_offset - 1)
 
