@@ -29,7 +29,7 @@ def measure(tmp_path, monkeypatch, capsys):
     return command
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_bug_is_found_and_an_edit_that_does_not_apply_is_not_counted(measure):
     edits = {
         "raises": ("core/broker.py", RECEIVE, RECEIVE + "        raise KeyError('injected')\n"),

@@ -129,7 +129,7 @@ def test_defect_option_needs_a_single_broker(tmp_path):
     assert (result.returncode, result.stderr.count("\n")) == (64, 1)
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_demo_with_a_single_broker_holds(tmp_path):
     result = demo("--brokers", "1", "--out", str(tmp_path / "out"), folder=tmp_path)
     assert result.returncode == 0, result.stdout + result.stderr

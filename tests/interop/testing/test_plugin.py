@@ -167,7 +167,7 @@ def test_good_one(kafka):
     )
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_each_process_of_xdist_has_its_own_brokers(run, pytester):
     result = run(
         """

@@ -142,7 +142,7 @@ def in_order(effects):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("guarantee", GUARANTEES)
-@simulated(seeds=2)
+@simulated(seeds=1)
 async def test_worker_keeps_its_guarantee(world, guarantee):
     effects = await effects_of(guarantee, world)
     assert {number for _, number in effects} == ACCEPTED

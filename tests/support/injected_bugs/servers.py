@@ -124,7 +124,7 @@ def unanswered_call_has_no_outcome(patch):
 
 BUGS = [
     Bug(answers_do_not_wait_for_a_sync, "power-cut", 2),
-    Bug(writes_during_a_sync_count_as_synced, "power-cut", 4),
+    Bug(writes_during_a_sync_count_as_synced, "power-cut", 4, slow=True),
     Bug(failed_sync_counts_as_successful, "disk", 3),
     Bug(only_metadata_is_synced, "power-cut", 0),
     Bug(answers_are_sent_out_of_order, "calm", 0),

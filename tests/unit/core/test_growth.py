@@ -18,7 +18,9 @@ LONGER_STEPS = {("topics", "create"): 33_000}
 """An answer is encoded in one step. The one for 100 new topics has 3,800 configs, at each size."""
 
 
-@pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.nightly] * (name == "compacted-keys")) for name in SCENARIOS]
+)
 def test_work_grows_linearly_and_no_step_is_long(name, monkeypatch):
     monkeypatch.setattr(slices, "BUDGET", slices.BUDGET // SCALE)
     scenario = SCENARIOS[name]

@@ -66,7 +66,7 @@ def test_every_part_of_a_model_is_explained(name):
     assert [part for part in model.redundant if results.get(part) not in {"", "implied", "count"}] == []
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", [name for name in MODULES if load(name).proved])
 def test_stored_mutants_still_fail_the_proof(name):
     tester, analysis = MutationTester(load(name), timeout_ms=PATIENT_MS), stored_analyses()[name]

@@ -17,8 +17,11 @@ from tautolog_spec.language import FALSE, Configuration, Step, action, auxiliary
 from tautolog_spec.models import MODULES, load
 
 PROVED = [name for name in MODULES if load(name).proved]
-SLOW = {"quorum", "quorum-disks", "quorum-voters", "replication-async", "replication-elr", "transactions"}
-"""Models whose proof takes 20 seconds or more."""
+SLOW = {
+    *("quorum", "quorum-disks", "quorum-voters", "replication-async", "replication-consumer", "replication-elr"),
+    *("groups", "groups-848", "kip-320", "share", "transactions", "transactions-1"),
+}
+"""Models whose proof takes long. `replication` does, too, but most others build on it."""
 
 
 @pytest.mark.slow
