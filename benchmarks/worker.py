@@ -11,6 +11,7 @@ for each message. The CPU time is that of the worker alone.
 from __future__ import annotations
 
 import asyncio
+import gc
 import tempfile
 import time
 from collections.abc import Callable, Coroutine
@@ -28,7 +29,7 @@ from benchmarks.framework import CommandLine, Row, Table, positive, profile, scr
 from support import postgresql_server
 from tautolog.local.served import Served
 from tautolog.worker import Worker
-from tautolog.worker.routes.copying import worker_for
+from tautolog.worker.routes.copying import COLLECT_AFTER, worker_for
 from tautolog.worker.routes.file import parse
 
 PARTITIONS, KEYS = 4, 1000
@@ -164,7 +165,12 @@ async def routed(bootstrap: str, topic: str, group: str, messages: int) -> Speed
                 worker.stop()
 
         worker.subscriptions[topic] = attrs.evolve(worker.subscriptions[topic], handler=counted)
-        await worker.run(lambda _: None)
+        thresholds = gc.get_threshold()
+        gc.set_threshold(COLLECT_AFTER)  # as the command does
+        try:
+            await worker.run(lambda _: None)
+        finally:
+            gc.set_threshold(*thresholds)
         return watch.speed()
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from pathlib import Path
 from typing import Any
 
@@ -38,4 +39,5 @@ def route(context: click.Context, /, file: Path, *, check: bool, **options: Any)
         for source, targets in routes.targets.items():
             printing.line(f"{source} -> {', '.join(targets) or 'no topic'}")
         return
+    gc.set_threshold(copying.COLLECT_AFTER)
     context.exit(launch(lambda: copying.worker_for(routes), ["route", str(file.absolute())], **options))

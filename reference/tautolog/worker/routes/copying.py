@@ -14,6 +14,8 @@ from tautolog.worker.steps import Proceed, Unfit
 from tautolog.worker.worker import Worker
 
 BATCH = 200
+COLLECT_AFTER = 50_000
+"""The command's threshold for the garbage collector. With Python's own, it takes a quarter of the time, and finds nothing."""
 
 
 def worker_for(routes: Routes, **settings: Any) -> Worker:
