@@ -17,6 +17,7 @@ PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/tutorial/*.md")), *sorted(R
 AT_NIGHT = {
     *("simulate", "simulate-my-application", "test-my-application", "check-your-kafka"),
     *("add-and-retire-a-broker", "deploy-on-three-hosts", "grow-a-cluster", "repair-a-damaged-log"),
+    *("permissions-and-quotas", "recover-from-a-lost-majority", "use-a-topic-as-a-queue"),
 }
 """The longest guides."""
 ALONE = (

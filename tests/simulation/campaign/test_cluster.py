@@ -14,7 +14,7 @@ def test_some_seeds_of_a_cluster_hold():
     assert failures(PROFILES["cluster"], range(2)) == []
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("profile", "seed"),
     [

@@ -33,7 +33,7 @@ async def assert_is_found(world, bug):
     assert set(await play(world, bug.seed, patience=60)) == bug.anomalies, bug.name
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @simulated(seeds=len(QUICK_BUGS), faults=())
 async def test_seeds_find_bugs_of_the_worker(world):
     """Each run has another bug, because a test for each would start Python for each."""

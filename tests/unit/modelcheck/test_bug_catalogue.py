@@ -30,7 +30,7 @@ def test_each_bug_has_a_shortest_trace_of_the_stated_length(bug):
     assert (found.verdict, found.violated, len(found.trace or ())) == ("violated", bug.guarantee, bug.steps)
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("bug", [one for one in BUGS if one.obligation], ids=lambda one: str(one.fix))
 def test_each_bug_fails_the_stated_obligation(bug):
     prover = Prover(load(bug.proof or bug.model).without(bug.fix), LONG_MS)

@@ -35,7 +35,7 @@ def test_every_obligation_is_proved(name):
     )
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("name", "fix", "at"),
     [
