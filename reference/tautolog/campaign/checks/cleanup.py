@@ -61,14 +61,15 @@ class Retention(Rule):
         """Check that the store has the deleted records. Return the offset below which they need not have expired on this disk."""
         log, remote, committed = replica.log, replica.partition.remote, replica.committed
         # A follower may be told a start that its metadata does not have yet. Until the first segment, it is the leader's own.
-        if log.start_offset > max(remote.end_offset, 0 if replica.leads else committed.start):
+        told = 0 if replica.leads else max(committed.start, _newest_remote_start(replica))
+        if log.start_offset > max(remote.end_offset, told):
             text = f"the records below offset {log.start_offset} are deleted, but only those below {remote.end_offset}"
             replica.fail(f"{text} are in the store", Guarantee.REMOTE_RECORDS)
         continues_remote = not log.segments and not replica.partition.leads
         needs_room = replica.node.broker.tiering._disk_is_full  # noqa: SLF001  # no effect shows it
         # A damaged segment that no replica can repair goes at once, because the store has a good copy.
         early = continues_remote or needs_room or replica.disk.damaged
-        return max(allowed, remote.end_offset if early else remote.start_offset)
+        return max(allowed, told, remote.end_offset if early else remote.start_offset)
 
     def leading(self, replica: Replica) -> None:
         """The followers take the start that this replica had reached as a follower."""
@@ -331,3 +332,11 @@ class Recovery(Rule):
             if not same or replica.start > max(entry.base, last.start):
                 text = f"the batch at offset {entry.base} was durable, but the recovered log has the offsets"
                 replica.fail(f"{text} {replica.start} to {replica.end} without it", Guarantee.DURABLE)
+
+
+def _newest_remote_start(replica: Replica) -> int:
+    """A leader tells its followers the start in its metadata before it has deleted anything itself."""
+    partition = replica.partition
+    topics = (node.broker.image.by_id.get(partition.topic_id) for node in replica.node.observer.nodes.values())
+    states = (one.partitions[partition.index] for one in topics if one and partition.index < len(one.partitions))
+    return max((state.remote.start_offset for state in states), default=0)
