@@ -8,7 +8,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from support import disks
-from support.served import TIMEOUT_S
+from support.served import TIMEOUT_S, wait_for
 from tautolog.local.python import TAUTOLOG
 from tautolog.local.served import Served
 
@@ -58,4 +58,4 @@ def test_disks_that_are_full_of_active_segments_get_room_again(tmp_path):
 def test_full_disk_gives_up_its_copies_of_remote_records(tmp_path):
     with on_small_disks(tmp_path, 3, 60) as cluster:
         write_and_read(cluster, {"segment.bytes": str(4 << 20)}, 1200)
-        assert "the disk works again" in cluster.log_text()
+        wait_for(lambda: "the disk works again" in cluster.log_text())  # a broker waits before it trusts its disk

@@ -39,7 +39,7 @@ BUGS = {
         Upload.copying, "Index(self._chunks, aborted)", "Index(self._chunks, [])", "", "wrongly calls the batch"
     ),
     "last_part_is_not_sent": Edit(
-        Upload.copying, "if self._part:", "if self._part and not self._parts:", "", "other batches"
+        Upload.copying, "if self._part.tell():", "if self._part.tell() and not self._parts:", "", "other batches"
     ),
     "publication_does_not_wait": Edit(Upload.copying, "lambda: not self._open", "lambda: True", "", "it is missing"),
     "remote_read_skips_a_record": Edit(
