@@ -30,10 +30,13 @@ from tautolog.core.partitioned import partition_of
 from tautolog.core.ports import StorageError
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Pair
+from tautolog.core.reloading import Part
 from tautolog.core.replay import Replay
 from tautolog.core.runtime import Runtime
 from tautolog.core.slices import KIBIBYTE, Job, Work
 from tautolog.core.timers import Timer
+
+CHANGES = Part.JOURNALS
 
 READ_AGAIN_MS: Final = 5_000
 """The pause before the next attempt to read a partition that could not be read."""

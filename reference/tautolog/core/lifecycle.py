@@ -32,8 +32,11 @@ from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import METADATA_FOLDER, Answer, Outcome, Ready
 from tautolog.core.ports import StorageError
 from tautolog.core.protections import Protection
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.timers import Action, Timer
+
+CHANGES = Part.LIFECYCLE
 
 REGISTRATION: Final = api_keys.BROKER_REGISTRATION, (4, 4)
 HEARTBEAT: Final = api_keys.BROKER_HEARTBEAT, (1, 1)

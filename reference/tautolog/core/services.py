@@ -24,6 +24,7 @@ from tautolog.core.errors import ErrorCode, InvariantBroken, NodeRefused, Protoc
 from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.identity import Identity
 from tautolog.core.lifecycle import Lifecycle
+from tautolog.core.log.log import Log
 from tautolog.core.messages._base import Message
 from tautolog.core.messages.broker_registration import Feature, Listener
 from tautolog.core.metadata import features
@@ -43,6 +44,7 @@ from tautolog.core.node import (
     Request,
 )
 from tautolog.core.partition.fetches import Fetches
+from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.refused import RefusedBatches
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.peers import Peers
@@ -54,7 +56,7 @@ from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.voters import Voters
 from tautolog.core.quotas import Quotas
-from tautolog.core.reloading import reloads
+from tautolog.core.reloading import Part, interrupted
 from tautolog.core.remote.place import Place
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.reading import RemoteReads
@@ -222,22 +224,23 @@ class Services(Runtime):
 
     def recover(self, what: str, error: Exception) -> None:
         """Contain an exception that has ended a step, and load the parts again that it has interrupted."""
-        parts: dict[Action, list[str]] = {
-            self.replicas.replication.reload: [
-                "partition.replication",
-                "partition.reports",
-                "partition.fetcher",
-                "partition.isr_changes",
-            ],
-            self.groups.reload: ["groups", "api.write_txn_markers"],  # a marker changes the log before the offsets
-            self.transactions.reload: ["transactions"],
-            self.share_coordinator.reload: ["share"],
-            self.share_fetches.reload: ["share"],
-            **{one.journal.resume: ["journal"] for one in (self.groups, self.transactions, self.share_coordinator)},
-            self.lifecycle.reload: ["lifecycle"],
-            self._reload_quorum_soon: ["controller", "quorum"],
+        found = interrupted(error)
+        used = {one for one in found.objects if isinstance(one, (Partition, Log))}
+        partitions = (
+            [one for one in self.replicas.partitions.values() if one in used or one.log in used] if used else []
+        )
+        reloads: dict[Part, list[Action]] = {
+            Part.REPLICATION: [self.replicas.replication.reload],
+            Part.GROUPS: [self.groups.reload],
+            Part.TRANSACTIONS: [self.transactions.reload],
+            Part.SHARE: [self.share_coordinator.reload, self.share_fetches.reload],
+            Part.JOURNALS: [one.journal.resume for one in (self.groups, self.transactions, self.share_coordinator)],
+            Part.LIFECYCLE: [self.lifecycle.reload],
+            Part.QUORUM: [self._reload_quorum_soon],
         }
-        needed = reloads(error, parts, self.replicas)
+        # partitions come first, because the coordinators read them
+        needed: list[Action] = [partial(self.replicas.reload, one) for one in partitions]
+        needed += [reload for part in reloads if part in found.parts for reload in reloads[part]]
         self.contain(what, error)
         for reload in needed:
             self._reload(reload)

@@ -16,7 +16,6 @@ from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.core import channel
 from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatResponse
-from tautolog.core.reloading import REPLICATED
 from tautolog.net.node import Driver, Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.cluster import Cluster
@@ -36,7 +35,10 @@ MECHANISM = {
 }
 BEGIN_OF_STEP = "tautolog.core.clock.Clock.read"
 """It belongs to the mechanism, too: it gives a step its time, before anything can be contained."""
-STOPPING = {f"tautolog.core.{name}" for name in (*REPLICATED, "metadata.image", "metadata.records")}
+STOPPING = {
+    f"tautolog.core.{name}"
+    for name in ("quorum.log", "quorum.election", "quorum.state", "metadata.image", "metadata.records")
+}
 """An exception in replicated state stops the node on purpose."""
 CACHED = {"tautolog.core.api", "tautolog.core.configs.definitions", "tautolog.core.messages._base"}
 """Their functions run only once in a process, so a run would depend on the tests before it."""

@@ -22,7 +22,10 @@ from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.node import Peer, Request
 from tautolog.core.partition.partition import Partition
 from tautolog.core.records.control import ControlType, EndMarker
+from tautolog.core.reloading import Part
 from tautolog.core.services import Services
+
+CHANGES = Part.GROUPS  # a marker changes the log before the offsets
 
 TIMEOUT_MS: Final = 5000
 _NEW_EPOCHS: Final = 2

@@ -42,8 +42,11 @@ from tautolog.core.metadata.records import (
 )
 from tautolog.core.node import CONTROLLERS, Durable, Failure, FailureKind, Outcome
 from tautolog.core.protections import Protection
+from tautolog.core.reloading import Part
 from tautolog.core.situations import Situation
 from tautolog.core.timers import Timer
+
+CHANGES = Part.QUORUM
 
 PROBE: Final = api_keys.API_VERSIONS, (3, 4)
 PROBE_TIMEOUT_MS: Final = 1000

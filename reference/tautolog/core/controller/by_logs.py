@@ -32,10 +32,13 @@ from tautolog.core.metadata.doubts import Election, Loss, LostReplica
 from tautolog.core.metadata.image import Broker, Partition, Topic
 from tautolog.core.metadata.records import NO_LEADER, MetadataRecord, PartitionDoubtsRecord
 from tautolog.core.protections import Protection
+from tautolog.core.reloading import Part
 from tautolog.core.situations import Situation
 from tautolog.core.slices import RECORD, Job, Work
 from tautolog.core.timers import Timer
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.QUORUM
 
 TIMEOUT: Final = "unclean.recovery.timeout.ms"
 LOOK_MS: Final = 500

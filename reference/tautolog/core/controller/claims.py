@@ -19,6 +19,7 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.metadata.data_version import older_than
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import StoreClaimRecord
+from tautolog.core.reloading import Part
 from tautolog.core.remote import claims
 from tautolog.core.remote.claim_view import ClaimView, needs_claim
 from tautolog.core.remote.claims import State
@@ -26,6 +27,8 @@ from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.tasks import Task
 from tautolog.core.slices import Work
 from tautolog.core.store_calls import NotFound, Page, StoreFailure, Swapped
+
+CHANGES = Part.QUORUM
 
 SHORTEST_INTERVAL_MS: Final = 500
 LONGEST_INTERVAL_MS: Final = 5000

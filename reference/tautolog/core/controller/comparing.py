@@ -12,6 +12,9 @@ from collections.abc import Collection, Mapping
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.messages.report_logs import ReportedLog
 from tautolog.core.metadata.doubts import Doubts
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 Point = tuple[int, int]
 """The epoch of a record and the offset after it. Two logs with the same point are equal up to there."""

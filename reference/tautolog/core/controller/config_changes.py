@@ -22,6 +22,9 @@ from tautolog.core.errors import ErrorCode
 from tautolog.core.metadata import names
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.records import NO_LEADER, ConfigRecord, MetadataRecord, PartitionChangeRecord
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 MIN_INSYNC: Final = "min.insync.replicas"
 MAX_VALUE_BYTES: Final = 32767

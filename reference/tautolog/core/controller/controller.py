@@ -43,9 +43,12 @@ from tautolog.core.node import Durable, Token
 from tautolog.core.ports import StorageError, StorageFull
 from tautolog.core.quorum.log import TooLarge
 from tautolog.core.quorum.quorum import Quorum
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.slices import RECORD
 from tautolog.core.steps import Steps
+
+CHANGES = Part.QUORUM
 
 PRODUCER_IDS_A_BLOCK: Final = 1000
 

@@ -22,7 +22,10 @@ from tautolog.core.metadata.data_version import too_old
 from tautolog.core.metadata.image import Image, Partition, partition_record
 from tautolog.core.metadata.records import ConfigRecord, MetadataRecord, RemoteLogRecord, TopicRecord, encode
 from tautolog.core.ports import Chance
+from tautolog.core.reloading import Part
 from tautolog.core.store_calls import URL
+
+CHANGES = Part.QUORUM
 
 MAX_PARTITIONS: Final = 10_000
 """The maximum number of new partitions in one request."""

@@ -16,6 +16,9 @@ from tautolog.core.controller.elections import Rules
 from tautolog.core.metadata import disks
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.records import MetadataRecord
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 
 def handed_over(image: Image, rules: Callable[[Topic], Rules]) -> Iterator[MetadataRecord]:

@@ -19,6 +19,9 @@ from typing import NamedTuple
 from tautolog.core.metadata.image import Partition
 from tautolog.core.metadata.records import NO_LEADER, SAME_LEADER, PartitionChangeRecord
 from tautolog.core.protections import Protection
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 
 class Rules(NamedTuple):

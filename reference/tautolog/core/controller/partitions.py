@@ -36,8 +36,11 @@ from tautolog.core.metadata import displaced
 from tautolog.core.metadata.image import Partition, Topic
 from tautolog.core.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord, PartitionDoubtsRecord
 from tautolog.core.protections import Protection
+from tautolog.core.reloading import Part
 from tautolog.core.situations import Situation
 from tautolog.core.timers import Timer
+
+CHANGES = Part.QUORUM
 
 PREFERRED: Final = 0
 UNCLEAN: Final = 1

@@ -7,6 +7,9 @@ from itertools import chain, zip_longest
 from typing import NamedTuple
 
 from tautolog.core.ports import Chance
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 
 class Candidate(NamedTuple):

@@ -13,6 +13,9 @@ from tautolog.core.metadata.acls import normal_address
 from tautolog.core.metadata.image import Entity
 from tautolog.core.metadata.records import ClientQuotaRecord, MetadataRecord, QuotaPart
 from tautolog.core.quotas import CLIENT_ID, CONNECTIONS, CONSUMED, IP, MUTATIONS, PRODUCED, REQUESTS, USER
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 MAX_RATE: Final = 2**63 - 1
 KEYS: Final = PRODUCED, CONSUMED, REQUESTS, CONNECTIONS, MUTATIONS

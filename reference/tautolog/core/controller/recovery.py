@@ -25,9 +25,12 @@ from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.snapshots import SnapshotId
 from tautolog.core.quorum.voters import Voters
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.steps import finish
 from tautolog.core.topic_partition import TopicPartition
+
+CHANGES = Part.QUORUM
 
 SKIPPED_EPOCHS: Final = 10_000
 SKIPPED_OFFSETS: Final = 100_000_000

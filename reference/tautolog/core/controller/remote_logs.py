@@ -21,7 +21,10 @@ from tautolog.core.metadata.records import (
     RemoteRemovalRecord,
 )
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.reloading import Part
 from tautolog.core.remote.segments import SEGMENT, RemoteSegment
+
+CHANGES = Part.QUORUM
 
 
 def altered(image: Image, body: AlterRemoteLogRequest) -> list[MetadataRecord] | ErrorCode:

@@ -7,8 +7,11 @@ from collections.abc import Iterable, Sequence
 from tautolog.core.controller.remote_logs import is_valid
 from tautolog.core.metadata.records import MetadataRecord, PartitionRecord, RemoteLogRecord
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.reloading import Part
 from tautolog.core.slices import RECORD
 from tautolog.core.steps import Steps
+
+CHANGES = Part.QUORUM
 
 _MOST_EPOCH = 2**30
 """A restored partition needs room for its own epochs."""

@@ -26,7 +26,10 @@ from tautolog.core.metadata import disks, displaced
 from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.image import Image, Partition, Topic
 from tautolog.core.node import Answer, Outcome
+from tautolog.core.reloading import Part
 from tautolog.core.timers import Timer
+
+CHANGES = Part.QUORUM
 
 NEXT_MS: Final = 1000
 """The time between two looks while there is work."""

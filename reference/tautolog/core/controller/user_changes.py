@@ -13,7 +13,10 @@ from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.records import MetadataRecord, RemoveUserScramCredentialRecord
 from tautolog.core.node import CONTROLLERS
 from tautolog.core.ports import Chance
+from tautolog.core.reloading import Part
 from tautolog.core.security import scram
+
+CHANGES = Part.QUORUM
 
 Change: TypeAlias = ScramCredentialDeletion | ScramCredentialUpsertion
 

@@ -15,7 +15,10 @@ from itertools import islice
 from typing import Final, TypeAlias
 
 from tautolog.core.groups.epoch_member import by_topic
+from tautolog.core.reloading import Part
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 Readers: TypeAlias = Mapping[str, frozenset[bytes]]
 """The topics that each member reads, by id. The order of the members is important for `assign_ranges`."""

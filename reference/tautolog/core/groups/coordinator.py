@@ -36,12 +36,15 @@ from tautolog.core.journal import Journal, Replay, partition_of
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.replicas import Replicas
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.share.states import States
 from tautolog.core.situations import Situation
 from tautolog.core.slices import ENTRY, RECORD, Job, Work
 from tautolog.core.topic_creation import TopicCreation
 from tautolog.core.topic_partition import TopicPartition
+
+CHANGES = Part.GROUPS
 
 
 class GroupCoordinator:

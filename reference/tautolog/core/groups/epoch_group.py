@@ -21,7 +21,10 @@ from tautolog.core.groups.group import LAST_EPOCH, Group
 from tautolog.core.messages._base import Buffer
 from tautolog.core.protections import Protection
 from tautolog.core.records.record import Pair
+from tautolog.core.reloading import Part
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 
 class Records(Protocol):

@@ -11,7 +11,10 @@ from typing import Final, NamedTuple
 
 from tautolog.core.groups.group import Protocols
 from tautolog.core.node import Address
+from tautolog.core.reloading import Part
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 
 def by_topic(partitions: Iterable[TopicIdPartition]) -> dict[bytes, list[int]]:

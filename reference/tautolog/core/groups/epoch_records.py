@@ -14,7 +14,10 @@ from typing import Final, NamedTuple
 from tautolog.core.groups.reader import Reader
 from tautolog.core.messages._base import Buffer
 from tautolog.core.records.varint import write_compact_string, write_unsigned
+from tautolog.core.reloading import Part
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 _INT16: Final = Struct(">h")
 _INT32: Final = Struct(">i")

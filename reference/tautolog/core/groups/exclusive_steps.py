@@ -23,8 +23,11 @@ from tautolog.core.messages.consumer_group_heartbeat import (
 )
 from tautolog.core.messages.streams_group_heartbeat import StreamsGroupHeartbeatRequest
 from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 G = TypeVar("G", bound=ExclusiveGroup)
 Heartbeat: TypeAlias = ConsumerGroupHeartbeatRequest | StreamsGroupHeartbeatRequest

@@ -11,6 +11,9 @@ from abc import ABC, abstractmethod
 from typing import ClassVar, Final, NamedTuple
 
 from tautolog.core.messages._base import ZERO_UUID
+from tautolog.core.reloading import Part
+
+CHANGES = Part.GROUPS
 
 CONSUMER: Final = "consumer"
 """The protocol type of consumers. Their metadata contains the topics that they read. Kafka Connect has another type."""

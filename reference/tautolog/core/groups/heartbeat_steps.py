@@ -29,7 +29,10 @@ from tautolog.core.groups.table import Groups
 from tautolog.core.journal import Journal
 from tautolog.core.metadata import features
 from tautolog.core.metadata.publisher import Changes, Metadata
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
+
+CHANGES = Part.GROUPS
 
 JOINING: Final = 0
 """The epoch of a member that joins."""

@@ -24,8 +24,11 @@ from tautolog.core.groups.streams.records import StreamsKey, read_streams_key
 from tautolog.core.messages._base import Buffer
 from tautolog.core.protections import Protection
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.reloading import Part
 from tautolog.core.replay import Replay
 from tautolog.core.slices import RECORD, Work
+
+CHANGES = Part.GROUPS
 
 _GROUP_CLASSES: Final[dict[type[EpochKey], type[EpochGroup]]] = {
     EpochKey: ConsumerGroup,

@@ -28,10 +28,13 @@ from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partitioned import unlink
 from tautolog.core.protections import Protection
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.situations import Situation
 from tautolog.core.slices import ENTRY, RECORD, Work
 from tautolog.core.topic_partition import TopicIdPartition, TopicPartition
+
+CHANGES = Part.GROUPS
 
 OF_TRANSACTION: Final = 0
 """The version of `check_commit` for TxnOffsetCommit 0-5."""

@@ -12,7 +12,10 @@ from collections.abc import Collection, Iterable
 from tautolog.core.groups.group import CommittedOffset
 from tautolog.core.groups.records import OffsetKey
 from tautolog.core.partitioned import unlink
+from tautolog.core.reloading import Part
 from tautolog.core.slices import ENTRY, Work
+
+CHANGES = Part.GROUPS
 
 
 class OpenOffsets:

@@ -8,6 +8,9 @@ from typing import Final
 from tautolog.core.messages._base import Buffer
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.varint import read_compact_bytes, read_compact_string, read_unsigned
+from tautolog.core.reloading import Part
+
+CHANGES = Part.GROUPS
 
 _LONGEST: Final = 32767
 _INT16: Final = Struct(">h")

@@ -17,6 +17,9 @@ from tautolog.core.groups.group import CommittedOffset
 from tautolog.core.groups.reader import Reader
 from tautolog.core.messages._base import ZERO_UUID, Buffer
 from tautolog.core.records.varint import write_compact_string
+from tautolog.core.reloading import Part
+
+CHANGES = Part.GROUPS
 
 MAX_STRING: Final = 32767
 """The longest string that most of these records can hold, in bytes of UTF-8."""

@@ -8,8 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeAlias
 
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.timers import Timer
+
+CHANGES = Part.GROUPS
 
 MemberKey: TypeAlias = tuple[str, str]
 """A group id and a member id."""

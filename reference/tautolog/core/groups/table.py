@@ -6,6 +6,9 @@ from typing import TypeVar
 
 from tautolog.core.groups.group import Group
 from tautolog.core.partitioned import Partitioned
+from tautolog.core.reloading import Part
+
+CHANGES = Part.GROUPS
 
 G = TypeVar("G", bound=Group)
 

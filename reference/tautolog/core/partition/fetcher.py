@@ -39,6 +39,7 @@ from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.core.protections import Protection
 from tautolog.core.records.batch import parse
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.reloading import Part
 from tautolog.core.remote.backpressure import Backpressure
 from tautolog.core.runtime import Runtime
 from tautolog.core.situations import Situation
@@ -46,6 +47,8 @@ from tautolog.core.slices import ENTRY, FILE, RECORD, Work
 from tautolog.core.steps import bytes_cost
 from tautolog.core.timers import Action
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.REPLICATION
 
 FETCH: Final = api_keys.FETCH, (17, 18)
 CHANNEL: Final = "replication"

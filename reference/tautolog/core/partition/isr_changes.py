@@ -30,9 +30,12 @@ from tautolog.core.metadata import disks, image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Durable, Outcome
 from tautolog.core.partition.partition import Partition
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.situations import Situation
 from tautolog.core.topic_partition import TopicIdPartition, TopicPartition
+
+CHANGES = Part.REPLICATION
 
 ALTER_PARTITION: Final = api_keys.ALTER_PARTITION, (3, 3)
 RETRY_MS: Final = 50

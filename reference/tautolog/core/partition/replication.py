@@ -18,9 +18,12 @@ from tautolog.core.partition.reports import LogReports
 from tautolog.core.partition.shortening import Shortening
 from tautolog.core.partition.throttles import Throttle
 from tautolog.core.protections import Protection
+from tautolog.core.reloading import Part
 from tautolog.core.remote.backpressure import Backpressure
 from tautolog.core.runtime import Runtime
 from tautolog.core.topic_partition import TopicPartition
+
+CHANGES = Part.REPLICATION
 
 
 class Replication:

@@ -26,9 +26,12 @@ from tautolog.core.node import Answer, FailureKind, Outcome
 from tautolog.core.partition.partition import Partition
 from tautolog.core.ports import StorageError
 from tautolog.core.problems import LOST, OwnProblem
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.timers import Timer
 from tautolog.core.topic_partition import TopicPartition
+
+CHANGES = Part.REPLICATION
 
 REPORT_LOGS: Final = api_keys.REPORT_LOGS, (0, 0)
 AT_ONCE: Final = 200

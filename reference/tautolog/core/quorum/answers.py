@@ -11,6 +11,9 @@ from tautolog.core.messages.fetch import (
     PartitionData,
 )
 from tautolog.core.quorum.member import TOPIC, Member
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 
 def fetched(member: Member, data: PartitionData) -> FetchResponse:

@@ -21,7 +21,10 @@ from tautolog.core.quorum import notes
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.records import EpochStart
 from tautolog.core.quorum.snapshots import SnapshotId
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
+
+CHANGES = Part.QUORUM
 
 FILE: Final = "committed"
 SAVE_MS: Final = 200

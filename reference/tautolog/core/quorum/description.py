@@ -18,6 +18,9 @@ from tautolog.core.messages.describe_quorum import (
 from tautolog.core.quorum.leader import Leader, Progress
 from tautolog.core.quorum.member import TOPIC, Member
 from tautolog.core.quorum.voters import Voters
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 
 def describe(member: Member, leader: Leader | None) -> DescribeQuorumResponse:

@@ -43,7 +43,10 @@ from tautolog.core.node import (
 )
 from tautolog.core.ports import Chance, Instant, Storage
 from tautolog.core.quorum.member import TOPIC
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
+
+CHANGES = Part.QUORUM
 
 CONTROLLER_ENDPOINTS: Final = 2
 """The endpoint type of DescribeCluster that asks for the controllers (KIP-919)."""

@@ -33,6 +33,9 @@ from tautolog.core.protections import Protection
 from tautolog.core.quorum import given_up
 from tautolog.core.quorum.member import TOPIC, Member
 from tautolog.core.quorum.state import NOBODY
+from tautolog.core.reloading import Part
+
+CHANGES = Part.METADATA_LOG
 
 VOTE: Final = api_keys.VOTE, (2, 2)
 

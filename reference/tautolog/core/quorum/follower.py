@@ -33,8 +33,11 @@ from tautolog.core.quorum.member import TOPIC, Member
 from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
 from tautolog.core.quorum.state import NOBODY
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.reloading import Part
 from tautolog.core.situations import Situation
 from tautolog.core.timers import Action, Timer
+
+CHANGES = Part.QUORUM
 
 FETCH: Final = api_keys.FETCH, (17, 18)
 FETCH_SNAPSHOT: Final = api_keys.FETCH_SNAPSHOT, (1, 1)

@@ -12,7 +12,10 @@ from typing import Final, NoReturn
 from tautolog.core.errors import ErrorCode
 from tautolog.core.node import METADATA_FOLDER, Answer, Outcome
 from tautolog.core.ports import DiskGivenUpError, Storage, StorageError
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
+
+CHANGES = Part.QUORUM
 
 ERROR: Final = ErrorCode.INCONSISTENT_VOTER_SET
 PATH: Final = f"{METADATA_FOLDER}/given-up"

@@ -15,6 +15,9 @@ from tautolog.core.messages import api_keys
 from tautolog.core.messages.add_raft_voter import AddRaftVoterRequest, AddRaftVoterResponse, Listener
 from tautolog.core.node import Answer, Durable, Outcome
 from tautolog.core.quorum.member import Member
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 ADD_VOTER: Final = api_keys.ADD_RAFT_VOTER, (1, 1)
 CHANNEL: Final = "quorum-join"

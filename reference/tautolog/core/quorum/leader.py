@@ -46,8 +46,11 @@ from tautolog.core.quorum.member import TOPIC, Member
 from tautolog.core.quorum.records import Voter, kraft_version, leader_change, voters_record
 from tautolog.core.quorum.voters import Voters
 from tautolog.core.records.record import Pair
+from tautolog.core.reloading import Part
 from tautolog.core.situations import Situation
 from tautolog.core.timers import Timer
+
+CHANGES = Part.QUORUM
 
 BEGIN: Final = api_keys.BEGIN_QUORUM_EPOCH, (1, 1)
 END: Final = api_keys.END_QUORUM_EPOCH, (1, 1)

@@ -22,8 +22,11 @@ from tautolog.core.quorum.voters import VoterHistory, Voters
 from tautolog.core.records.batch import Batch, batches, check, parse
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Pair, batch_records, build
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.slices import KIBIBYTE, RECORD, Job, Work
+
+CHANGES = Part.METADATA_LOG
 
 MAX_BATCH_BYTES: Final = 8 << 20
 """The largest batch that is written, as in Kafka."""

@@ -16,8 +16,11 @@ from tautolog.core.quorum.records import VoterEndpoint
 from tautolog.core.quorum.snapshots import Snapshot
 from tautolog.core.quorum.state import NOBODY, ElectionState
 from tautolog.core.quorum.voters import Voters
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.slices import Work
+
+CHANGES = Part.QUORUM
 
 TOPIC: Final = METADATA_FOLDER.removesuffix("-0")
 

@@ -9,6 +9,9 @@ from zlib import crc32
 
 from tautolog.core.node import METADATA_FOLDER
 from tautolog.core.ports import Storage
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 
 def load(storage: Storage, name: str) -> str:

@@ -58,10 +58,13 @@ from tautolog.core.quorum.records import VoterEndpoint
 from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
 from tautolog.core.quorum.state import NOBODY, ElectionState
 from tautolog.core.quorum.voters import Voters
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.situations import Situation
 from tautolog.core.slices import ENTRY, Job, Work
 from tautolog.core.steps import finish
+
+CHANGES = Part.QUORUM
 
 SNAPSHOT_AGAIN_MS = 100
 SNAPSHOT_AFTER_BYTES = 256 << 10

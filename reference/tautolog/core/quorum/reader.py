@@ -33,7 +33,10 @@ from tautolog.core.quorum.state import NOBODY
 from tautolog.core.records.batch import batches, check
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import batch_records
+from tautolog.core.reloading import Part
 from tautolog.core.slices import ENTRY, Work
+
+CHANGES = Part.QUORUM
 
 PAUSE_MS: Final = 100
 

@@ -10,6 +10,9 @@ from typing import Final, NamedTuple
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.fields import INT16, INT32, INT32S, INT64, STRING, UINT16, UUID, UUIDS, Layout, array
 from tautolog.core.records.record import Pair, Record
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 _KEY: Final = Struct(">hh")
 

@@ -29,6 +29,9 @@ from tautolog.core.quorum.voters import Voters
 from tautolog.core.records.batch import Batch, batches, check
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Pair, batch_records, build
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 _NAME: Final = re.compile(r"(\d{20})-(\d{10})\.checkpoint")
 _RECORDS_A_BATCH: Final = 1000

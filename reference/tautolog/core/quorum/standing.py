@@ -14,6 +14,9 @@ from typing import Any, Final
 import attrs
 
 from tautolog.core.messages import describe_quorum as messages
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 SILENT_MS: Final = 5000
 """By default, a member fetches twice in a second."""

@@ -12,6 +12,9 @@ from typing import Final, NamedTuple
 from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.node import METADATA_FOLDER
 from tautolog.core.ports import NewerDataError, Storage, StorageError
+from tautolog.core.reloading import Part
+
+CHANGES = Part.METADATA_LOG
 
 PATH: Final = f"{METADATA_FOLDER}/quorum-state"
 NOBODY: Final = -1

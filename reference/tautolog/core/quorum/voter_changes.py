@@ -25,6 +25,9 @@ from tautolog.core.quorum.member import TOPIC
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.voters import Voters
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 Refused: TypeAlias = tuple[ErrorCode, str | None]
 DONE: Refused = (ErrorCode.NONE, None)

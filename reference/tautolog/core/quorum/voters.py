@@ -11,6 +11,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.node import Address
 from tautolog.core.quorum.records import Voter, VotersRecord
+from tautolog.core.reloading import Part
+
+CHANGES = Part.QUORUM
 
 
 class Voters:

@@ -12,6 +12,10 @@ from operator import attrgetter
 from struct import Struct
 from typing import Final, NamedTuple
 
+from tautolog.core.reloading import Part
+
+CHANGES = Part.SHARE
+
 NO_OFFSET: Final = -1
 
 

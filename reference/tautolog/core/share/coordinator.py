@@ -19,10 +19,13 @@ from tautolog.core.partition.replicas import Replicas
 from tautolog.core.partitioned import Partitioned, unlink
 from tautolog.core.protections import Protection
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.share.batches import FINISHED, NO_OFFSET, RecordState, Stored, name_of, overlay
 from tautolog.core.share.records import Key, decode_key, decode_state, encode_key, encode_state
 from tautolog.core.slices import RECORD, Work
+
+CHANGES = Part.SHARE
 
 _NEW_EPOCHS_SINCE: Final = 4
 """From this data version on, each change of a start offset has a new state epoch."""

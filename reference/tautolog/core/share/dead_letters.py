@@ -27,11 +27,14 @@ from tautolog.core.ports import StorageError
 from tautolog.core.records.batch import Batch, parse
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Record, batch_records, build
+from tautolog.core.reloading import Part
 from tautolog.core.remote.cache import NotLoaded
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.runtime import Runtime
 from tautolog.core.share.in_flight import Undeliverable
 from tautolog.core.topic_creation import TopicCreation
+
+CHANGES = Part.SHARE
 
 CHANNEL: Final = "dead-letters"
 PRODUCE: Final = api_keys.PRODUCE, (13, 13)

@@ -26,6 +26,7 @@ from tautolog.core.partition.reads import read_partition
 from tautolog.core.partition.waiting import WaitingFetches, Watched
 from tautolog.core.quotas import CONSUMED, Quotas
 from tautolog.core.records.batch import batches
+from tautolog.core.reloading import Part
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.runtime import Runtime
 from tautolog.core.share import in_flight
@@ -34,6 +35,8 @@ from tautolog.core.share.leader import ShareLeader, SharePartition
 from tautolog.core.share.records import Key
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH, ShareSession, ShareSessions
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.SHARE
 
 READ_BYTES: Final = 1 << 20
 """The limit for one partition. The members of a group share its records, so a larger answer would make others wait."""

@@ -28,7 +28,10 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.protections import Protection
+from tautolog.core.reloading import Part
 from tautolog.core.share.batches import FINISHED, Batch, RecordState, Stored
+
+CHANGES = Part.SHARE
 
 MOST_FINISHED: Final = 2**31 - 1
 """A field with the number of finished records has 32 bits. Compaction can leave larger gaps between offsets."""

@@ -26,6 +26,7 @@ from tautolog.core.partition.partition import Partition, WaitingConsumer
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.ports import StorageError
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.reloading import Part
 from tautolog.core.remote import searching
 from tautolog.core.runtime import Runtime
 from tautolog.core.share.batches import NO_OFFSET, Batch, Stored, overlay
@@ -34,6 +35,8 @@ from tautolog.core.share.in_flight import Acknowledged, Answer, Changes, InFligh
 from tautolog.core.share.records import Key
 from tautolog.core.share.states import States
 from tautolog.core.timers import Timer
+
+CHANGES = Part.SHARE
 
 Then: TypeAlias = Callable[[ErrorCode], None]
 

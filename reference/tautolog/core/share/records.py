@@ -13,7 +13,10 @@ from tautolog.core.messages._base import Buffer
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.fields import INT8, INT16, INT32, INT64, Kind, Layout, array
 from tautolog.core.records.varint import write_unsigned
+from tautolog.core.reloading import Part
 from tautolog.core.share.batches import Batch, Stored, encode_batches
+
+CHANGES = Part.SHARE
 
 _VERSION: Final = b"\0\0"
 _LENGTH: Final = Struct(">hh")

@@ -12,7 +12,10 @@ import attrs
 
 from tautolog.core.errors import ErrorCode
 from tautolog.core.partitioned import unlink
+from tautolog.core.reloading import Part
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.SHARE
 
 INITIAL_EPOCH: Final = 0
 FINAL_EPOCH: Final = -1

@@ -20,9 +20,12 @@ from tautolog.core.messages._base import Message
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Outcome
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.share.batches import Batch, Stored, name_of
 from tautolog.core.share.records import Key
+
+CHANGES = Part.SHARE
 
 CHANNEL: Final = "share"
 READ: Final = api_keys.READ_SHARE_GROUP_STATE, (0, 0)

@@ -32,6 +32,7 @@ from tautolog.core.partitioned import Partitioned
 from tautolog.core.producer_ids import ProducerIds
 from tautolog.core.protections import Protection
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.situations import Situation
 from tautolog.core.slices import ENTRY, RECORD, Job, Work
@@ -41,6 +42,8 @@ from tautolog.core.transactions.early_begins import EarlyBegins
 from tautolog.core.transactions.markers import Markers
 from tautolog.core.transactions.records import read_key, read_transaction, transaction_key, transaction_value
 from tautolog.core.transactions.transaction import COMMITTED, DECIDED, LAST_EPOCH, NO_EPOCH, NO_ID, State, Transaction
+
+CHANGES = Part.TRANSACTIONS
 
 _WRITE: Final = 10 * RECORD
 """The cost of one write, or of one request for markers."""

@@ -9,6 +9,10 @@ This is only in memory: a new coordinator refuses the abort, as Apache Kafka alw
 
 from __future__ import annotations
 
+from tautolog.core.reloading import Part
+
+CHANGES = Part.TRANSACTIONS
+
 
 class EarlyBegins:
     """The transactional ids whose last transaction is committed. The coordinator calls `forget` when that changes."""

@@ -24,10 +24,13 @@ from tautolog.core.messages.write_txn_markers import (
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Outcome
 from tautolog.core.protections import Protection
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.timers import Action
 from tautolog.core.topic_partition import TopicPartition
 from tautolog.core.transactions.transaction import State, Transaction
+
+CHANGES = Part.TRANSACTIONS
 
 WRITE: Final = api_keys.WRITE_TXN_MARKERS, (1, 2)
 CHANNEL: Final = "markers"

@@ -14,7 +14,10 @@ from tautolog.core.messages._base import Buffer
 from tautolog.core.metadata.names import MAX_LENGTH
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.fields import INT8, INT16, INT32, INT32S, INT64, STRING, Layout, array
+from tautolog.core.reloading import Part
 from tautolog.core.transactions.transaction import State, Transaction
+
+CHANGES = Part.TRANSACTIONS
 
 _LENGTH: Final = Struct(">hh")
 _VERSION: Final = b"\0\1"

@@ -16,7 +16,10 @@ from typing import Final
 
 import attrs
 
+from tautolog.core.reloading import Part
 from tautolog.core.topic_partition import TopicPartition
+
+CHANGES = Part.TRANSACTIONS
 
 LAST_EPOCH: Final = 32766
 """The last epoch of a producer. The next one can only end its transaction."""

@@ -29,9 +29,12 @@ from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Outcome
 from tautolog.core.partition.replicas import Replicas
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.timers import Action
 from tautolog.core.topic_partition import TopicPartition
+
+CHANGES = Part.TRANSACTIONS
 
 ADD_PARTITIONS: Final = api_keys.ADD_PARTITIONS_TO_TXN, (4, 5)
 CHANNEL: Final = "transactions"

@@ -7,6 +7,9 @@ from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.members import Member
 from tautolog.core.messages.join_group import JoinGroupResponse, JoinGroupResponseMember
 from tautolog.core.messages.sync_group import SyncGroupResponse
+from tautolog.core.reloading import Part
+
+CHANGES = Part.GROUPS
 
 
 def join_refused(error: ErrorCode, member_id: str = "") -> JoinGroupResponse:

@@ -6,6 +6,9 @@ from tautolog.core.groups.classic.members import Parked
 from tautolog.core.groups.records import too_long
 from tautolog.core.messages.join_group import JoinGroupRequest
 from tautolog.core.node import Peer, Request
+from tautolog.core.reloading import Part
+
+CHANGES = Part.GROUPS
 
 
 class Applicant:

@@ -24,7 +24,10 @@ from tautolog.core.groups.classic.members import Member
 from tautolog.core.groups.classic.subscription import owned_by, read_assignment, topics_of
 from tautolog.core.groups.group import CONSUMER, LAST_EPOCH, Group, Protocols
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.reloading import Part
 from tautolog.core.timers import Timer
+
+CHANGES = Part.GROUPS
 
 
 class GroupState(Enum):

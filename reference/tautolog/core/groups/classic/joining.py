@@ -35,7 +35,10 @@ from tautolog.core.journal import Journal
 from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupResponse
 from tautolog.core.node import Peer, Request
 from tautolog.core.records.record import Pair
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
+
+CHANGES = Part.GROUPS
 
 
 class Joining:

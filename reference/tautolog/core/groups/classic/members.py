@@ -9,7 +9,10 @@ from collections.abc import Container
 
 from tautolog.core.groups.group import Protocols
 from tautolog.core.node import Token
+from tautolog.core.reloading import Part
 from tautolog.core.timers import Timer
+
+CHANGES = Part.GROUPS
 
 
 class Parked:

@@ -24,7 +24,10 @@ from tautolog.core.messages.heartbeat import HeartbeatRequest
 from tautolog.core.messages.leave_group import LeaveGroupResponse, MemberIdentity, MemberResponse
 from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 from tautolog.core.node import Request
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
+
+CHANGES = Part.GROUPS
 
 
 class Membership:

@@ -27,10 +27,13 @@ from tautolog.core.journal import Journal
 from tautolog.core.messages.join_group import JoinGroupResponse
 from tautolog.core.messages.sync_group import SyncGroupResponse
 from tautolog.core.protections import Protection
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.situations import Situation
 from tautolog.core.slices import RECORD
 from tautolog.core.timers import Action, Timer
+
+CHANGES = Part.GROUPS
 
 NEW_MEMBER_WAIT_MS: Final = 300_000
 """The session timeout of a new member in its first join, as in Kafka. Its client may have stopped, and sends no heartbeats yet."""

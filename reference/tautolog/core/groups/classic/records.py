@@ -14,6 +14,9 @@ from tautolog.core.groups.reader import Reader
 from tautolog.core.groups.records import pack_string
 from tautolog.core.messages._base import Buffer
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.reloading import Part
+
+CHANGES = Part.GROUPS
 
 _INT16: Final = Struct(">h")
 _INT32: Final = Struct(">i")

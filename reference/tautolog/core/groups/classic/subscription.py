@@ -12,7 +12,10 @@ from typing import Final
 
 from tautolog.core.groups.reader import Reader
 from tautolog.core.groups.records import pack_string
+from tautolog.core.reloading import Part
 from tautolog.core.topic_partition import TopicPartition, by_topic_name
+
+CHANGES = Part.GROUPS
 
 NO_USER_DATA: Final = b"\xff\xff\xff\xff"
 

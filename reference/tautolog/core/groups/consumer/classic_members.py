@@ -23,6 +23,9 @@ from tautolog.core.messages.join_group import JoinGroupResponse
 from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.reloading import Part
+
+CHANGES = Part.GROUPS
 
 _ASKS_FOR_ID_SINCE = 4
 

@@ -29,7 +29,10 @@ from tautolog.core.groups.records import group_key
 from tautolog.core.metadata.image import Image
 from tautolog.core.protections import Protection
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.reloading import Part
 from tautolog.core.topic_partition import TopicIdPartition, TopicPartition
+
+CHANGES = Part.GROUPS
 
 _PLAIN_ASSIGNORS: Final = {"range", "roundrobin", "sticky", "cooperative-sticky"}
 """Their members need only the partitions in an assignment, although some clients add user data."""

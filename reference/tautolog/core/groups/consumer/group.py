@@ -22,6 +22,9 @@ from tautolog.core.messages._base import Buffer
 from tautolog.core.node import MayUse
 from tautolog.core.protections import Protection
 from tautolog.core.records.record import Pair
+from tautolog.core.reloading import Part
+
+CHANGES = Part.GROUPS
 
 
 class ConsumerGroup(ExclusiveGroup):

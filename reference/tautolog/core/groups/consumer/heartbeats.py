@@ -35,8 +35,11 @@ from tautolog.core.messages.consumer_group_heartbeat import (
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import MayUse, Peer, Request
 from tautolog.core.records.errors import RecordsError
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 _CLIENT_CHOOSES_ID: Final = 1
 

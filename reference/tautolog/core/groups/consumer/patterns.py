@@ -11,7 +11,10 @@ from functools import lru_cache
 from typing import Any, Final
 
 from tautolog.core.backlog import at_once
+from tautolog.core.reloading import Part
 from tautolog.core.slices import RECORD
+
+CHANGES = Part.GROUPS
 
 try:
     import re2

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from tautolog.core.groups.consumer import patterns
+from tautolog.core.reloading import Part
 from tautolog.core.slices import Job, Slices, Work
+
+CHANGES = Part.GROUPS
 
 
 class Search:

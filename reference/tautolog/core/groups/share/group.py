@@ -21,6 +21,9 @@ from tautolog.core.groups.share import records as share_records
 from tautolog.core.groups.share.partitions import SharePartitions
 from tautolog.core.messages._base import Buffer
 from tautolog.core.protections import Protection
+from tautolog.core.reloading import Part
+
+CHANGES = Part.GROUPS
 
 
 class ShareGroup(EpochGroup):

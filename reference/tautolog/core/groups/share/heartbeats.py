@@ -39,9 +39,12 @@ from tautolog.core.metadata import names as topic_names
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import Peer, Request
 from tautolog.core.partitioned import unlink
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.slices import ENTRY, RECORD
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 
 class ShareHeartbeats(HeartbeatSteps[ShareGroup]):

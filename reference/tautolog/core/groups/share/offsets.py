@@ -28,8 +28,11 @@ from tautolog.core.messages.list_offsets import (
 )
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.node import Answer, Outcome
+from tautolog.core.reloading import Part
 from tautolog.core.share.batches import NO_OFFSET
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 LIST_OFFSETS: Final = api_keys.LIST_OFFSETS, (11, 11)
 CHANNEL: Final = "end-offsets"

@@ -14,8 +14,11 @@ from collections.abc import Set as AbstractSet
 from typing import Final, NamedTuple
 
 from tautolog.core.metadata.image import Topic
+from tautolog.core.reloading import Part
 from tautolog.core.share.batches import NO_OFFSET
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 MOST_AWAITED: Final = 100
 """A group forgets the oldest names above this number, so its record does not grow with each topic that it has ever read."""

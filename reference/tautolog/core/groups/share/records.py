@@ -36,7 +36,10 @@ from tautolog.core.messages._base import Buffer
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.record import Pair
 from tautolog.core.records.varint import write_compact_string, write_unsigned
+from tautolog.core.reloading import Part
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 _INT32: Final = Struct(">i")
 _EPOCHS: Final = Struct(">hii")

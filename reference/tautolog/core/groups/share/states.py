@@ -19,10 +19,13 @@ from tautolog.core.messages import initialize_share_group_state as initializing
 from tautolog.core.messages import read_share_group_state_summary as reading
 from tautolog.core.messages._base import Message
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
+from tautolog.core.reloading import Part
 from tautolog.core.share.records import Key
 from tautolog.core.share.states import States
 from tautolog.core.topic_creation import TopicCreation
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 INITIALIZE: Final = api_keys.INITIALIZE_SHARE_GROUP_STATE, (0, 0)
 DELETE: Final = api_keys.DELETE_SHARE_GROUP_STATE, (0, 0)

@@ -24,7 +24,10 @@ from tautolog.core.messages.streams_group_heartbeat import TaskOffset, Topology
 from tautolog.core.messages.streams_group_topology_description_update import TopologyDescription
 from tautolog.core.partitioned import unlink
 from tautolog.core.protections import Protection
+from tautolog.core.reloading import Part
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 NO_TOPOLOGY: Final = Topology()
 

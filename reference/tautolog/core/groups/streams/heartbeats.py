@@ -47,9 +47,12 @@ from tautolog.core.messages.streams_group_topology_description_update import (
 )
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.node import MayUse, Peer, Request
+from tautolog.core.reloading import Part
 from tautolog.core.runtime import Runtime
 from tautolog.core.topic_creation import TopicCreation
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 _ASK_AGAIN_MS: Final = 30_000
 _SOURCE, _PROCESSOR, _SINK = 1, 2, 3

@@ -29,7 +29,10 @@ from tautolog.core.records import fields
 from tautolog.core.records.errors import RecordsError
 from tautolog.core.records.fields import INT8, INT16, INT32, INT32S, INT64, UINT16, Layout
 from tautolog.core.records.record import Pair
+from tautolog.core.reloading import Part
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 _VERSION: Final = b"\0\0"
 _TYPES: Final = {

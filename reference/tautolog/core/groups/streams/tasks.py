@@ -22,7 +22,10 @@ from typing import Any, Final, NamedTuple
 
 from tautolog.core.groups.assignors import Target
 from tautolog.core.groups.epoch_member import by_topic
+from tautolog.core.reloading import Part
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 ACTIVE: Final = b"A"
 STANDBY: Final = b"S"

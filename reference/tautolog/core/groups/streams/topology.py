@@ -17,7 +17,10 @@ from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicC
 from tautolog.core.messages.streams_group_heartbeat import Subtopology, TopicInfo, Topology
 from tautolog.core.metadata import names
 from tautolog.core.metadata.image import Topic
+from tautolog.core.reloading import Part
 from tautolog.core.topic_partition import TopicIdPartition
+
+CHANGES = Part.GROUPS
 
 
 class StatusCode(IntEnum):
