@@ -14,13 +14,13 @@ from tests.support.stepper import Stepper
 
 from benchmarks.framework import CommandLine, Row, Table, calls_a_second, profile
 from tautolog.core.broker import Broker
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.node import Peer, Reply, Request
-from tautolog.core.ports import Instant, StorageError
-from tautolog.core.records.record import Record, build
+from tautolog.core.runtime.node import Peer, Reply, Request
+from tautolog.core.runtime.ports import Instant, StorageError
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import Record, build
 from tautolog.sim.choices import SeededStream
 
 NOW = Instant(1_000, 1_700_000_000_000)

@@ -20,9 +20,10 @@ import uvloop
 
 from benchmarks.framework import CommandLine, Row, Table, positive, profile, scratch
 from tautolog.local.served import Served
-from tautolog.worker import Worker, kafka
+from tautolog.worker import Worker
+from tautolog.worker.connections import kafka
+from tautolog.worker.handling.times import DELIVER_AT
 from tautolog.worker.options import Guarantee
-from tautolog.worker.times import DELIVER_AT
 
 PARTITIONS, KEYS = 4, 1000
 COLUMNS = ["messages/s", "per CPU second", "ms late, median", "ms late, 99%"]

@@ -27,7 +27,7 @@ from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from benchmarks.bug_search import CRASH, HOLDS, TIME_OVER, VIOLATED, rate
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 
 ROOT = Path(__file__).parents[1]
 FIELDS = ("name", "file", "old", "new", "harm")

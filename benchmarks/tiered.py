@@ -30,7 +30,7 @@ from support.tiered_topics import ask, partition
 from tautolog.core.remote.segments import SEGMENT, EpochStart, RemoteSegment
 from tautolog.local.process import resident_mb
 from tautolog.local.served import Served
-from tautolog.net.directory import CONFIG
+from tautolog.net.disk.directory import CONFIG
 
 MB = 10**6
 TURN_BYTES = {100: 200 * MB, 1000: 400 * MB}

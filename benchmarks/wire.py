@@ -8,7 +8,8 @@ import warnings
 from functools import partial
 
 from benchmarks.framework import OURS, CommandLine, Row, Table, calls_a_second
-from tautolog.core.messages.fetch import (
+from tautolog.protocol import codec
+from tautolog.protocol.messages.fetch import (
     FetchableTopicResponse,
     FetchPartition,
     FetchRequest,
@@ -16,13 +17,13 @@ from tautolog.core.messages.fetch import (
     FetchTopic,
     PartitionData,
 )
-from tautolog.core.messages.metadata import (
+from tautolog.protocol.messages.metadata import (
     MetadataResponse,
     MetadataResponseBroker,
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
-from tautolog.core.messages.produce import (
+from tautolog.protocol.messages.produce import (
     PartitionProduceData,
     PartitionProduceResponse,
     ProduceRequest,
@@ -30,7 +31,6 @@ from tautolog.core.messages.produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
-from tautolog.wire import codec
 
 VERBS = ("decode", "encode")
 

@@ -7,7 +7,7 @@ import os
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.runtime import Runtime
 from tautolog.local.served import Served
 
 collect_ignore_glob = ["support/*", "conformance/conversations/*", "conformance/[!t]*.py", "conformance/talk.py"]

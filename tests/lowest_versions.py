@@ -16,7 +16,7 @@ FIXTURES = ["tests/interop/testing/test_plugin.py", "-k", "do_not_import or own_
 """These work with any kafka-python."""
 OTHERS = [
     "tests/unit/cli",
-    "tests/unit/core/records",
+    "tests/unit/protocol/records",
     "tests/unit/modelcheck/test_model_commands.py",
     "tests/unit/worker",
     "tests/interop/cli",

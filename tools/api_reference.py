@@ -6,7 +6,7 @@ The versions come from the request handlers.
 from __future__ import annotations
 
 from tautolog.core import api
-from tautolog.wire import schema
+from tautolog.protocol import schema
 
 HEAD = """\
 # Supported APIs

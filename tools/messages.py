@@ -1,14 +1,14 @@
-"""Write `tautolog/core/messages/` from the schema texts: `python -m tools.messages`.
+"""Write `tautolog/protocol/messages/` from the schema texts: `python -m tools.messages`.
 
 The generated classes are committed, so that readers and the type checker can see them. A test checks that they are up to date. A
-class only lists its fields. `tautolog.core.messages._base` makes the slots and the constructor from them.
+class only lists its fields. `tautolog.protocol.messages._base` makes the slots and the constructor from them.
 """
 
 from __future__ import annotations
 
 from pathlib import Path
 
-from tautolog.wire import schema
+from tautolog.protocol import schema
 
 TYPES = {"bool": "bool", "float64": "float", "string": "str", "bytes": "Buffer", "records": "Buffer", "uuid": "bytes"}
 ZEROS = {"bool": "False", "float64": "0.0", "string": '""', "bytes": 'b""', "records": 'b""', "uuid": "ZERO_UUID"}
@@ -57,7 +57,7 @@ def render_class(name: str, fields: tuple[schema.Field, ...], doc: str) -> list[
 
 
 def render(api: schema.Api) -> str:
-    """The source of `core/messages/<api>.py`."""
+    """The source of `protocol/messages/<api>.py`."""
     classes: list[str] = []
     for message in (api.request, api.response):
         for name, fields in structures(message).items():
@@ -68,20 +68,20 @@ def render(api: schema.Api) -> str:
     text = "\n".join(classes)
     used = [n for n in ("NEW", "ZERO_UUID", "Buffer", "Message") if n in text]
     head = [
-        f'"""{api.request.name.removesuffix("Request")}: generated from `wire/schemas/{api.name}.schema`; do not edit."""',
+        f'"""{api.request.name.removesuffix("Request")}: generated from `protocol/schemas/{api.name}.schema`; do not edit."""',
         "",
         "from __future__ import annotations",
         "",
-        f"from tautolog.core.messages._base import {', '.join(used)}",
+        f"from tautolog.protocol.messages._base import {', '.join(used)}",
     ]
     return "\n".join(head) + "\n" + text + "\n"
 
 
 def render_keys(apis: list[schema.Api]) -> str:
-    """The source of `core/messages/api_keys.py`, with which a node knows all APIs before it has parsed a schema."""
+    """The source of `protocol/messages/api_keys.py`, with which a node knows all APIs before it has parsed a schema."""
     apis = sorted(apis, key=lambda api: api.key)
     lines = [
-        '"""The key, the name and the versions of each API: generated from `wire/schemas/`; do not edit."""',
+        '"""The key, the name and the versions of each API: generated from `protocol/schemas/`; do not edit."""',
         "",
         "from typing import Final",
         "",
@@ -102,7 +102,7 @@ def render_keys(apis: list[schema.Api]) -> str:
 
 def main() -> None:
     """Write all modules except `_base` and `__init__`."""
-    folder = Path(__file__).parents[1] / "reference" / "tautolog" / "core" / "messages"
+    folder = Path(__file__).parents[1] / "reference" / "tautolog" / "protocol" / "messages"
     apis = [schema.load(name) for name in schema.names()]
     for api in apis:
         (folder / f"{api.name}.py").write_text(render(api), encoding="utf-8")

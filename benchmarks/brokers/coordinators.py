@@ -14,15 +14,15 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from benchmarks.brokers import librdkafka
 from benchmarks.brokers.servers import Brokers
 from benchmarks.brokers.topics import Connection, new_topic, wait_for
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.consumer_group_heartbeat import (
+from tautolog.experiments.systems.client import TIMEOUT_S
+from tautolog.experiments.systems.harness import Meter, Work, without_preparation
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatRequestTopicPartitions,
 )
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.experiments.systems.client import TIMEOUT_S
-from tautolog.experiments.systems.harness import Meter, Work, without_preparation
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 
 FIND_COORDINATOR, HEARTBEAT = (api_keys.FIND_COORDINATOR, 3), (api_keys.CONSUMER_GROUP_HEARTBEAT, 1)
 STARTING = {ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR}

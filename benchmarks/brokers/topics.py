@@ -9,15 +9,15 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from benchmarks.brokers.servers import Brokers
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tautolog.core.records import batch
-from tautolog.core.records.record import batch_records
 from tautolog.experiments.systems.client import TIMEOUT_S
 from tautolog.experiments.systems.kafka import CREATE_TOPICS, FETCH, KafkaClient
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.records import batch
+from tautolog.protocol.records.record import batch_records
 
 METADATA = api_keys.METADATA, 9
 LAG_S = 3.0

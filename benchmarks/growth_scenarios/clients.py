@@ -9,16 +9,16 @@ from benchmarks.growth_scenarios.cluster import TIMEOUT_MS, Cluster, errors, pro
 from benchmarks.growth_scenarios.groups import COORDINATOR, GROUP
 from benchmarks.growth_scenarios.logs import PLACE, TOPIC
 from support.permissions import AUTHORIZER, creating, deleting, peer_of
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import share_fetch as sharing
-from tautolog.core.messages.describe_acls import DescribeAclsRequest
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tautolog.core.metadata.acls import ANY
-from tautolog.core.node import Peer
-from tautolog.core.records.record import build
+from tautolog.core.runtime.node import Peer
 from tautolog.core.share.in_flight import Answer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import share_fetch as sharing
+from tautolog.protocol.messages.describe_acls import DescribeAclsRequest
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from tautolog.protocol.records.record import build
 
 LOCK_MS = 30_000
 IN_A_FETCH = 20

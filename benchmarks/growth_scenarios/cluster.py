@@ -16,18 +16,18 @@ from benchmarks.growth_scenarios.meter import Meter
 from support.cluster_world import BrokerProcess, ClusterWorld
 from support.stepper import WALL_MS
 from support.whole_broker import KEYS
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.api_keys import NAMES
-from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.node import METADATA_FOLDER, Answer, Call, Contained, Effect, Peer, Reply, Request
-from tautolog.core.ports import Instant
-from tautolog.net.durability import RunningSync, Series
-from tautolog.net.storage import FileStorage
-from tautolog.wire import codec
+from tautolog.core.runtime.node import METADATA_FOLDER, Answer, Call, Contained, Effect, Peer, Reply, Request
+from tautolog.core.runtime.ports import Instant
+from tautolog.net.disk.storage import FileStorage
+from tautolog.net.server.durability import RunningSync, Series
+from tautolog.protocol import codec
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.api_keys import NAMES
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 
 CLIENT = Peer(10**6, "/127.0.0.1")
 DAY_MS = 86_400_000

@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from benchmarks.growth_scenarios.cluster import CHECK_MS, TIMEOUT_MS, Cluster, errors
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import consumer_group_heartbeat as beating
-from tautolog.core.messages import offset_commit as committing
-from tautolog.core.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
-from tautolog.core.messages.list_groups import ListGroupsRequest
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
-from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import consumer_group_heartbeat as beating
+from tautolog.protocol.messages import offset_commit as committing
+from tautolog.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from tautolog.protocol.messages.list_groups import ListGroupsRequest
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 
 COORDINATOR = OFFSETS_TOPIC, 0
 TOPIC = "orders"

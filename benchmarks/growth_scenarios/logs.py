@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from benchmarks.growth_scenarios.cluster import CHECK_MS, Cluster
-from tautolog.core.messages.describe_producers import DescribeProducersRequest, TopicRequest
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.records.batch import batches
-from tautolog.core.records.record import build
+from tautolog.protocol.messages.describe_producers import DescribeProducersRequest, TopicRequest
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.records.batch import batches
+from tautolog.protocol.records.record import build
 from tautolog.sim.object_store import URL
 
 TOPIC = "orders"

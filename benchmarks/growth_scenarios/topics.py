@@ -6,13 +6,13 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from benchmarks.growth_scenarios.cluster import CHECK_MS, Cluster
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.describe_topic_partitions import DescribeTopicPartitionsRequest
-from tautolog.core.messages.elect_leaders import ElectLeadersRequest
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.metadata import MetadataRequest
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.records.record import build
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.metadata import MetadataRequest
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 
 CONFIGS = {"cleanup.policy": "compact,delete", "retention.ms": str(30 * 86_400_000)}
 IN_A_REQUEST = 100

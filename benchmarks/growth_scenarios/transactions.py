@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 from benchmarks.growth_scenarios.cluster import AT_ONCE, CHECK_MS, Cluster, producing
 from benchmarks.growth_scenarios.logs import PLACE, TOPIC, logs_of, read
-from tautolog.core.messages.end_txn import EndTxnRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.list_transactions import ListTransactionsRequest
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
-from tautolog.core.records.record import build
+from tautolog.protocol.messages.end_txn import EndTxnRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.list_transactions import ListTransactionsRequest
+from tautolog.protocol.records.record import build
 
 COORDINATOR = TRANSACTIONS_TOPIC, 0
 TIMEOUT_MS = 60_000

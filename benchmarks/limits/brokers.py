@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.growth_scenarios.meter import Cost, Meter, Stopwatch
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.cluster import Cluster, Topic
 from tautolog.sim.server_process import ServerProcess

@@ -11,23 +11,23 @@ from typing import Any, Self
 from tautolog.client.connection import Connection
 from tautolog.client.protocol import LATEST
 from tautolog.core.controller.creation import MAX_RECORDS
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.describe_quorum import (
+from tautolog.core.quorum.member import TOPIC as METADATA_TOPIC
+from tautolog.local.served import Served
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.describe_quorum import (
     DescribeQuorumRequest,
     DescribeQuorumRequestPartitionData,
     DescribeQuorumRequestTopicData,
 )
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.quorum.member import TOPIC as METADATA_TOPIC
-from tautolog.core.records.record import build
-from tautolog.local.served import Served
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 
 TIMEOUT_S = 180
 RETRY_S = 0.1

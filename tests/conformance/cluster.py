@@ -10,10 +10,10 @@ from typing import Any, Protocol
 
 from conformance.talk import Connection, Talk
 from support.served import wait_for
-from tautolog.core.messages import create_topics, metadata
-from tautolog.core.messages.describe_cluster import DescribeClusterRequest
 from tautolog.experiments.systems.kafka import ApacheKafka
 from tautolog.local.served import Served
+from tautolog.protocol.messages import create_topics, metadata
+from tautolog.protocol.messages.describe_cluster import DescribeClusterRequest
 
 NUMBERS = (1, 2, 3)
 

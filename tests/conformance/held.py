@@ -20,13 +20,13 @@ from typing import Any, Protocol
 from conformance import debugger
 from conformance.talk import KEYS, Closed, Connection
 from support.cluster_world import BrokerProcess, ClusterWorld
-from tautolog.core.control import METADATA_TOPIC_ID
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.api_keys import FETCH
-from tautolog.core.node import Call, Peer, Request
+from tautolog.core.runtime.control import METADATA_TOPIC_ID
+from tautolog.core.runtime.node import Call, Peer, Request
 from tautolog.experiments.systems.kafka import ApacheKafka, start_all
 from tautolog.local.ports import free_port
-from tautolog.wire import codec
+from tautolog.protocol import codec
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.api_keys import FETCH
 
 _GROUPS = ("consumer", "share", "streams")
 _LOGS = ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic")

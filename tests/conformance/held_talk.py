@@ -14,16 +14,16 @@ from conformance.cluster import NUMBERS, ClusterTalk
 from conformance.conversations.transactions import NOT_READY, errors
 from conformance.held import HeldCluster
 from conformance.talk import Connection, Talk
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_partition_reassignments as moving
-from tautolog.core.messages import read_share_group_state_summary as summing
-from tautolog.core.messages._base import ZERO_UUID, Message
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
-from tautolog.core.messages.describe_transactions import DescribeTransactionsRequest
-from tautolog.core.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_partition_reassignments as moving
+from tautolog.protocol.messages import read_share_group_state_summary as summing
+from tautolog.protocol.messages._base import ZERO_UUID, Message
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.messages.describe_transactions import DescribeTransactionsRequest
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 INTERNAL = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC)
 """In the order of the key types of FindCoordinator."""

@@ -12,11 +12,11 @@ from typing import Any
 from conformance import runner
 from support.logins import CLOSED, LoginClient, alter_users, upsertion
 from support.served import wait_for
-from tautolog.core.messages.api_versions import ApiVersionsRequest
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
 from tautolog.experiments.systems.kafka import ApacheKafka
 from tautolog.local.ports import free_port
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
 
 PLAIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_ann="a" user_bob="b";'
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required;"

@@ -18,18 +18,18 @@ from conformance.talk import KEYS, Closed, Connection, Talk
 from support.permissions import AUTHORIZER, acl, creating, deleting, peer_of
 from support.streams_members import StreamsMember, word_count
 from tautolog.core import api
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
-from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
-from tautolog.core.messages.describe_acls import DescribeAclsRequest
-from tautolog.core.messages.metadata import MetadataRequestTopic
-from tautolog.core.messages.sasl_authenticate import SaslAuthenticateRequest
-from tautolog.core.messages.sasl_handshake import SaslHandshakeRequest
 from tautolog.core.metadata.acls import ANY, MATCH, Filter, PatternType
-from tautolog.core.node import Disconnect
+from tautolog.core.runtime.node import Disconnect
 from tautolog.experiments.systems.kafka import ApacheKafka
 from tautolog.local.ports import free_port
-from tautolog.wire import schema
+from tautolog.protocol import schema
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.create_acls import AclCreation, CreateAclsRequest
+from tautolog.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
+from tautolog.protocol.messages.describe_acls import DescribeAclsRequest
+from tautolog.protocol.messages.metadata import MetadataRequestTopic
+from tautolog.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
+from tautolog.protocol.messages.sasl_handshake import SaslHandshakeRequest
 
 SETTINGS = (
     runner.SETTINGS
@@ -93,7 +93,7 @@ class UserTalk(Talk):
         """A request and its version. It names partition 0 of the topics `about`. `values` replace fields at any depth."""
         version = _versions()[name][-1] if version is None else version
         message = schema.load(name).request
-        module = import_module(f"tautolog.core.messages.{name}")
+        module = import_module(f"tautolog.protocol.messages.{name}")
         values = _VALUES | {"records": batch(b"x"), "topic_names": list(about)} | _VALUES_OF.get(name, {}) | values
 
         def build(kind, fields, given):

@@ -32,10 +32,10 @@ from typing import Any
 
 from conformance.batches import batch
 from conformance.cluster import ClusterTalk, Kafka
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.metadata import records as metadata
 from tautolog.experiments.systems.kafka import ApacheKafka, cluster, start_all
-from tautolog.refinement.replication import ReplicationTrace
+from tautolog.invariants.refinement.replication import ReplicationTrace
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 
 RECORDED = Path(__file__).parent / "recorded" / "replication.txt"
 THREE, TWO = "replication.three", "replication.two"

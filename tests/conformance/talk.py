@@ -13,11 +13,11 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from tautolog.core.messages import create_topics, list_offsets, metadata
-from tautolog.core.messages._base import ZERO_UUID, Message
-from tautolog.core.records import batch as record_batch
-from tautolog.core.records import record
-from tautolog.wire import codec, schema
+from tautolog.protocol import codec, schema
+from tautolog.protocol.messages import create_topics, list_offsets, metadata
+from tautolog.protocol.messages._base import ZERO_UUID, Message
+from tautolog.protocol.records import batch as record_batch
+from tautolog.protocol.records import record
 
 ANSWER_SECONDS = 20.0
 KEYS = {schema.load(name).request.name: schema.load(name).key for name in schema.names()}

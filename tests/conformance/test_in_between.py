@@ -9,8 +9,8 @@ import pytest
 
 from conformance import held, runner
 from conformance.conversations.in_between import HELD_CONVERSATIONS
-from tautolog.campaign.checks.client_errors import errors_of, is_fatal
-from tautolog.core.errors import ErrorCode
+from tautolog.invariants.requests.client_errors import errors_of, is_fatal
+from tautolog.protocol.errors import ErrorCode
 
 
 @pytest.fixture(scope="module")

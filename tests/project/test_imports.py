@@ -15,10 +15,10 @@ HELP = "from tautolog.cli.main import tautolog; tautolog(['--help'], standalone_
 @pytest.mark.parametrize(
     ("program", "unwanted"),
     [
-        (HELP, {"kafka", "aiokafka", "rich", "tautolog.core", "tautolog.wire", "tautolog.net"}),
+        (HELP, {"kafka", "aiokafka", "rich", "tautolog.core", "tautolog.protocol", "tautolog.net"}),
         (ALL_OF.format("client"), {"kafka", "aiokafka", "click", "rich", "tautolog.cli", "tautolog.core.broker"}),
         (ALL_OF.format("console"), {"kafka", "click", "rich", "tautolog.cli"}),
-        (ALL_OF.format("worker"), {"kafka", "tautolog.cli", "tautolog.net", "tautolog.core.broker"}),
+        (ALL_OF.format("worker"), {"kafka", "tautolog.cli", "tautolog.net", "tautolog.core"}),
     ],
     ids=["help", "client", "console", "worker"],
 )

@@ -183,7 +183,7 @@ def test_ruff_refuses_clocks_and_random_numbers_in_the_core(line, code):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "line", ["import tautolog.net\n", "import time\n", "from tautolog.wire import codec\n", "import asyncio\n"]
+    "line", ["import tautolog.net\n", "import time\n", "from tautolog.protocol import codec\n", "import asyncio\n"]
 )
 def test_import_contracts_refuse_wrong_imports(line, tmp_path):
     import shutil
@@ -191,7 +191,7 @@ def test_import_contracts_refuse_wrong_imports(line, tmp_path):
     for name in ("spec", "reference", "checkers"):
         shutil.copytree(ROOT / name, tmp_path / name, ignore=shutil.ignore_patterns("__pycache__"))
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
-    core = tmp_path / "reference" / "tautolog" / "core" / "timers.py"
+    core = tmp_path / "reference" / "tautolog" / "core" / "runtime" / "timers.py"
     core.write_text(core.read_text(encoding="utf-8") + "\n" + line, encoding="utf-8")
     path = ":".join(str(tmp_path / name) for name in ("spec", "reference", "checkers"))
     command = [str(Path(sys.executable).with_name("lint-imports")), "--no-cache"]

@@ -1,4 +1,4 @@
-"""The switches for known bugs have one form, so that a reader can skip them (see `tautolog.core.protections`)."""
+"""The switches for known bugs have one form, so that a reader can skip them (see `tautolog.core.runtime.protections`)."""
 
 import ast
 from pathlib import Path
@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import tautolog.core
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 
 
 def names_a_protection(node):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from support.group_transcript import subscription
 from tautolog.core.groups.classic.subscription import pack_partitions, read_assignment, write_assignment
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 
 
 class ClassicMember:

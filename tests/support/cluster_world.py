@@ -8,22 +8,19 @@ from __future__ import annotations
 
 from support.nodes import CLIENTS, Chance, NodeProcess, Nodes
 from support.stepper import WALL_MS
-from tautolog.campaign.checks.samples import Invariants
 from tautolog.core.broker import Broker
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.offset_commit import (
+from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.invariants.samples import Invariants
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.metadata.names import OFFSETS_TOPIC
-from tautolog.core.node import (
-    Peer,
-    Request,
-)
-from tautolog.core.records.record import build, records
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build, records
 
 
 class BrokerProcess(NodeProcess):

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from tautolog.core.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-from tautolog.core.messages.consumer_group_heartbeat import (
+from tautolog.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from tautolog.protocol.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatRequestTopicPartitions,
 )
-from tautolog.core.messages.offset_commit import (
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,

@@ -9,10 +9,10 @@ from __future__ import annotations
 from typing import ClassVar
 
 from support.core_search import Parts
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.fetch import FetchResponse
-from tautolog.core.node import Answer, Call, Failure, FailureKind, Reply
-from tautolog.core.ports import Instant
+from tautolog.core.runtime.node import Answer, Call, Failure, FailureKind, Reply
+from tautolog.core.runtime.ports import Instant
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.fetch import FetchResponse
 from tautolog.sim.stepper import Stepper
 
 

@@ -2,10 +2,10 @@
 
 from support.cluster_world import ClusterWorld
 from support.stepper import WALL_MS
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.records.batch import batches
-from tautolog.core.records.record import build, records
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.batch import batches
+from tautolog.protocol.records.record import build, records
 
 
 class DamagedCluster(ClusterWorld):

@@ -21,17 +21,17 @@ from types import SimpleNamespace
 from support import wire_frames
 from support.secured import PASSWORD, Issuer
 from tautolog.core.broker import Broker
-from tautolog.core.messages.api_keys import API_VERSIONS
-from tautolog.core.messages.sasl_authenticate import SaslAuthenticateRequest
-from tautolog.core.messages.sasl_handshake import SaslHandshakeRequest
-from tautolog.core.node import ANONYMOUS
+from tautolog.core.runtime.node import ANONYMOUS
 from tautolog.net.clock import SystemChance, now
-from tautolog.net.node import Fsync
+from tautolog.net.disk.storage import FileStorage
 from tautolog.net.security.login import connections_of
 from tautolog.net.security.policy import Security
-from tautolog.net.server import Endpoint, Server
-from tautolog.net.storage import FileStorage
-from tautolog.wire.codec import encode_request
+from tautolog.net.server.node import Fsync
+from tautolog.net.server.server import Endpoint, Server
+from tautolog.protocol.codec import encode_request
+from tautolog.protocol.messages.api_keys import API_VERSIONS
+from tautolog.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
+from tautolog.protocol.messages.sasl_handshake import SaslHandshakeRequest
 
 ROUND = 50_000
 LISTENER = "SASL_PLAINTEXT"

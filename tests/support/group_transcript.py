@@ -18,28 +18,28 @@ import sys
 from pathlib import Path
 
 from support.group_world import GroupWorld
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.loading import read_key
 from tautolog.core.groups.records import GroupKey
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
-from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
-from tautolog.core.messages.list_groups import ListGroupsRequest
-from tautolog.core.messages.offset_commit import (
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
+from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from tautolog.protocol.messages.list_groups import ListGroupsRequest
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.messages.offset_delete import (
+from tautolog.protocol.messages.offset_delete import (
     OffsetDeleteRequest,
     OffsetDeleteRequestPartition,
     OffsetDeleteRequestTopic,
 )
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
-from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
 
 OPTIONS = {
     "as",

@@ -16,12 +16,12 @@ from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.log.config import LogConfig
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Peer, Report
-from tautolog.core.ports import Instant, StorageFull
-from tautolog.core.records.batch import parse
-from tautolog.core.records.record import Record, build
-from tautolog.core.slices import Slices
-from tautolog.core.timers import Timers
+from tautolog.core.runtime.node import Peer, Report
+from tautolog.core.runtime.ports import Instant, StorageFull
+from tautolog.core.runtime.slices import Slices
+from tautolog.core.runtime.timers import Timers
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.record import Record, build
 from tautolog.sim.disk import SimDisk
 
 

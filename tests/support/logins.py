@@ -6,15 +6,15 @@ import re
 import ssl
 
 from support.raw_client import RawClient
-from tautolog.core.messages.alter_user_scram_credentials import (
+from tautolog.protocol import scram
+from tautolog.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     ScramCredentialDeletion,
     ScramCredentialUpsertion,
 )
-from tautolog.core.messages.metadata import MetadataRequest
-from tautolog.core.messages.sasl_authenticate import SaslAuthenticateRequest
-from tautolog.core.messages.sasl_handshake import SaslHandshakeRequest
-from tautolog.core.security import scram
+from tautolog.protocol.messages.metadata import MetadataRequest
+from tautolog.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
+from tautolog.protocol.messages.sasl_handshake import SaslHandshakeRequest
 
 CLOSED = (EOFError, ConnectionError, ssl.SSLError)
 """The errors after the broker has closed a connection."""

@@ -8,11 +8,11 @@ import random
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.log import Log
-from tautolog.core.ports import Instant
-from tautolog.core.records.batch import LOG_APPEND_TIME, assign, batches, parse
-from tautolog.core.records.codecs import Codec, packed
-from tautolog.core.records.crc32c import crc32c
-from tautolog.core.records.record import Record, batch_records, build
+from tautolog.core.runtime.ports import Instant
+from tautolog.protocol.records.batch import LOG_APPEND_TIME, assign, batches, parse
+from tautolog.protocol.records.codecs import Codec, packed
+from tautolog.protocol.records.crc32c import crc32c
+from tautolog.protocol.records.record import Record, batch_records, build
 from tautolog.sim.disk import SimDisk
 
 FOLDER = "orders-0"

@@ -6,7 +6,7 @@ from functools import partial
 
 from support.sim_lab import Lab
 from tautolog.core.broker import Broker
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim import directories
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.admin import Admin

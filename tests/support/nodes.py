@@ -11,8 +11,8 @@ import random
 from functools import partial
 
 from support.stepper import WALL_MS
-from tautolog.core.messages._base import Message
-from tautolog.core.node import (
+from tautolog.core.quorum.records import Voter, VoterEndpoint
+from tautolog.core.runtime.node import (
     CONTROLLERS,
     ITSELF,
     Answer,
@@ -26,8 +26,8 @@ from tautolog.core.node import (
     Request,
     StoreCall,
 )
-from tautolog.core.ports import Instant
-from tautolog.core.quorum.records import Voter, VoterEndpoint
+from tautolog.core.runtime.ports import Instant
+from tautolog.protocol.messages._base import Message
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.object_store import Objects
 from tautolog.sim.stepper import Stepper

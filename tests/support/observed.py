@@ -10,13 +10,13 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from support.raw_client import PRODUCE, produce_request
 from support.served import TIMEOUT_S, wait_for
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.offset_commit import (
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.records.record import build
+from tautolog.protocol.records.record import build
 
 ATTACK = "<img src=x onerror=alert(1)>\x1b[2J"
 DEAD = [("__dlq.errors.topic", b"returned"), ("__dlq.errors.partition", b"0"), ("__dlq.errors.offset", b"3")]

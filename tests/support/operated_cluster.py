@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from support.cluster_world import ClusterWorld
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.messages import alter_partition_reassignments as moves
-from tautolog.core.messages import create_partitions, create_topics
-from tautolog.core.messages import incremental_alter_configs as configs
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.node import Left
-from tautolog.core.records.record import records
+from tautolog.core.runtime.node import Left
+from tautolog.protocol.messages import alter_partition_reassignments as moves
+from tautolog.protocol.messages import create_partitions, create_topics
+from tautolog.protocol.messages import incremental_alter_configs as configs
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.records.record import records
 
 TOPIC = "orders"
 

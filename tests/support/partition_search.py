@@ -24,13 +24,13 @@ from tautolog.core.metadata.records import (
     TopicRecord,
     encode,
 )
-from tautolog.core.node import CONTROLLERS
 from tautolog.core.partition.in_sync import Progress
 from tautolog.core.partition.isr_changes import IsrChanges
 from tautolog.core.partition.replicas import Replicas
-from tautolog.core.records.record import build
-from tautolog.core.runtime import Runtime
-from tautolog.core.timers import Timer
+from tautolog.core.runtime.node import CONTROLLERS
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Timer
+from tautolog.protocol.records.record import build
 from tautolog.sim.disk import SimDisk
 
 TOPIC_ID = bytes(15) + b"t"

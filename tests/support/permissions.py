@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from support.whole_broker import KEYS, WholeBroker, round_trip
 from tautolog.core.configs.definitions import STANDARD_AUTHORIZER
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
-from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
 from tautolog.core.metadata.acls import CLUSTER_NAME, Acl, Operation, PatternType, Permission, ResourceType
-from tautolog.core.node import Disconnect, Peer, Reply, Request
-from tautolog.wire import codec
+from tautolog.core.runtime.node import Disconnect, Peer, Reply, Request
+from tautolog.protocol import codec
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.create_acls import AclCreation, CreateAclsRequest
+from tautolog.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
 
 AUTHORIZER = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
 

@@ -9,13 +9,13 @@ from types import SimpleNamespace
 
 from support.stepper import WALL_MS, Counting
 from tautolog.core.broker import Broker
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.node import Contained, Disconnect, FirstReplies, Mute, Peer, Reply, Request
-from tautolog.core.ports import Instant
-from tautolog.core.queues import Queues
-from tautolog.net.connection import Connection
-from tautolog.net.listener import Limits, Listener
+from tautolog.core.runtime.node import Contained, Disconnect, FirstReplies, Mute, Peer, Reply, Request
+from tautolog.core.runtime.ports import Instant
+from tautolog.core.runtime.queues import Queues
+from tautolog.net.server.connection import Connection
+from tautolog.net.server.listener import Limits, Listener
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.stepper import Stepper
 

@@ -14,13 +14,13 @@ from support.nodes import directory_id
 from support.quorum_world import Machine, QuorumNode
 from support.stepper import NoDelays
 from tautolog.core.log.log import Log
-from tautolog.core.node import Request
 from tautolog.core.quorum import state as quorum_state
 from tautolog.core.quorum.leader import Progress
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.voters import VoterHistory
-from tautolog.core.timers import Timer, Timers
-from tautolog.refinement.quorum import QuorumTrace
+from tautolog.core.runtime.node import Request
+from tautolog.core.runtime.timers import Timer, Timers
+from tautolog.invariants.refinement.quorum import QuorumTrace
 from tautolog.sim.disk import SimDisk
 
 VOTERS = [Voter(n, directory_id(n), [VoterEndpoint("CONTROLLER", "host", n)]) for n in (1, 2, 3)]

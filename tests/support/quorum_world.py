@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from support.nodes import Chance, NodeProcess, Nodes, directory_id
-from tautolog.core.messages import api_keys
-from tautolog.core.node import Durable
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.voters import Voters
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.node import Durable
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.messages import api_keys
 
 
 class Machine:

@@ -7,13 +7,13 @@ from types import TracebackType
 from typing import Any, Self
 
 from support.served import TIMEOUT_S
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.records.record import build
-from tautolog.wire.codec import decode_response, encode_request
+from tautolog.protocol.codec import decode_response, encode_request
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 
 PRODUCE, FETCH, LIST_OFFSETS, CREATE_TOPICS = 0, 1, 2, 19
 
@@ -68,7 +68,7 @@ class RawClient:
 
     def create(self, topic: str, partitions: int = 1, configs: dict[str, str] | None = None) -> int:
         """Create a topic and return the error code."""
-        from tautolog.core.messages.create_topics import CreatableTopicConfig
+        from tautolog.protocol.messages.create_topics import CreatableTopicConfig
 
         wanted = CreatableTopic(
             name=topic,

@@ -6,7 +6,7 @@ import json
 from urllib.parse import parse_qs
 from uuid import UUID
 
-from tautolog.web import WebServer
+from tautolog.common.web import WebServer
 
 ORDER = {
     "type": "record",

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from tautolog.core.messages import initialize_share_group_state as initializing
-from tautolog.core.messages import read_share_group_state as reading
-from tautolog.core.messages import share_acknowledge as acknowledging
-from tautolog.core.messages import share_fetch as fetching
-from tautolog.core.messages.delete_records import (
-    DeleteRecordsPartition,
-    DeleteRecordsRequest,
-    DeleteRecordsTopic,
-)
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
-from tautolog.core.records.record import build, records
 from tautolog.core.share.in_flight import Answer
+from tautolog.protocol.messages import initialize_share_group_state as initializing
+from tautolog.protocol.messages import read_share_group_state as reading
+from tautolog.protocol.messages import share_acknowledge as acknowledging
+from tautolog.protocol.messages import share_fetch as fetching
+from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build, records
 
 GROUP = "workers"
 

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.share.offsets import LIST_OFFSETS
 from tautolog.core.groups.share.states import DELETE, INITIALIZE, READ_SUMMARY
-from tautolog.core.messages import read_share_group_state_summary as reading
-from tautolog.core.messages.list_offsets import (
+from tautolog.core.runtime.node import Answer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import read_share_group_state_summary as reading
+from tautolog.protocol.messages.list_offsets import (
     ListOffsetsPartitionResponse,
     ListOffsetsResponse,
     ListOffsetsTopicResponse,
 )
-from tautolog.core.messages.share_group_describe import ShareGroupDescribeRequest
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
-from tautolog.core.node import Answer
+from tautolog.protocol.messages.share_group_describe import ShareGroupDescribeRequest
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 
 
 class ShareCoordinators:

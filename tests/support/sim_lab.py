@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from tautolog.core.broker import Broker
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.consumer import Committed, Consumer
 from tautolog.sim.clients.producer import Producer

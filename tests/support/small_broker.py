@@ -10,18 +10,18 @@ from types import SimpleNamespace
 from support.metadata import Topics
 from support.stepper import WALL_MS, Counting, PartOfBroker
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Disconnect, Peer, Reply, Report
 from tautolog.core.partition.fetches import Fetches
 from tautolog.core.partition.refused import RefusedBatches
 from tautolog.core.partition.replicas import Replicas
-from tautolog.core.ports import Instant
 from tautolog.core.quotas import Quotas
-from tautolog.core.records.record import Record, build
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.reading import RemoteReads
+from tautolog.core.runtime.node import Disconnect, Peer, Reply, Report
+from tautolog.core.runtime.ports import Instant
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import Record, build
 from tautolog.sim.disk import SimDisk
 
 START = Instant(1_000, WALL_MS)

@@ -5,19 +5,19 @@ import threading
 from functools import partial
 from types import SimpleNamespace
 
-from tautolog.core.errors import ErrorCode, ProtocolError
-from tautolog.core.messages.api_versions import ApiVersion, ApiVersionsResponse
-from tautolog.core.messages.fetch import FetchableTopicResponse, FetchResponse, PartitionData
-from tautolog.core.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
-from tautolog.core.messages.produce import ProduceResponse
-from tautolog.core.node import Durable, Left, Ready, Reply, Report
-from tautolog.core.ports import Instant
+from tautolog.core.runtime.node import Durable, Left, Ready, Reply, Report
+from tautolog.core.runtime.ports import Instant
 from tautolog.net import clock
-from tautolog.net.listener import Limits
-from tautolog.net.node import Fsync
 from tautolog.net.run import listen
-from tautolog.net.server import Endpoint, Server
-from tautolog.wire.codec import decode_response, encode_request
+from tautolog.net.server.listener import Limits
+from tautolog.net.server.node import Fsync
+from tautolog.net.server.server import Endpoint, Server
+from tautolog.protocol.codec import decode_response, encode_request
+from tautolog.protocol.errors import ErrorCode, ProtocolError
+from tautolog.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
+from tautolog.protocol.messages.fetch import FetchableTopicResponse, FetchResponse, PartitionData
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
+from tautolog.protocol.messages.produce import ProduceResponse
 
 PRODUCE, FETCH, HEARTBEAT, API_VERSIONS = 0, 1, 12, 18
 ENVELOPE = 58

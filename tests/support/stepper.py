@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from tautolog.core.api import handler_of
-from tautolog.core.node import Peer, Request
-from tautolog.core.ports import Instant
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.ports import Instant
+from tautolog.core.runtime.runtime import Runtime
 from tautolog.sim.stepper import Stepper
 
 WALL_MS = 1_700_000_000_000

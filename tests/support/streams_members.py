@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tautolog.core.messages.streams_group_heartbeat import (
+from tautolog.protocol.messages.streams_group_heartbeat import (
     KeyValue,
     StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatRequestTaskIds,

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from support.stepper import WALL_MS
 from support.tiered_world import TOPIC, TieredWorld, is_for_claim, value_of
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import write_txn_markers as markers
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.incremental_alter_configs import (
+from tautolog.core.runtime.store_calls import Get
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import write_txn_markers as markers
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.records.batch import batches
-from tautolog.core.records.record import batch_records, build, records
-from tautolog.core.store_calls import Get
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.batch import batches
+from tautolog.protocol.records.record import batch_records, build, records
 
 MIB = 1 << 20
 

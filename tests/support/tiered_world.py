@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from support.cluster_world import ClusterWorld
-from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from tautolog.core.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
-from tautolog.core.messages.incremental_alter_configs import (
+from tautolog.core.remote import keys
+from tautolog.core.remote.objects import decode_index
+from tautolog.core.runtime.store_calls import StoreFailure
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+from tautolog.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
-from tautolog.core.records.record import records
-from tautolog.core.remote import keys
-from tautolog.core.remote.objects import decode_index
-from tautolog.core.store_calls import StoreFailure
+from tautolog.protocol.records.record import records
 from tautolog.sim.object_store import URL, Objects
 
 TOPIC = "events"

@@ -2,20 +2,20 @@
 
 from support.stepper import WALL_MS
 from support.whole_broker import WholeBroker
-from tautolog.core.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
-from tautolog.core.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
-from tautolog.core.messages.end_txn import EndTxnRequest
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.messages.txn_offset_commit import (
+from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
+from tautolog.core.transactions.records import transaction_key, transaction_value
+from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
+from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
+from tautolog.protocol.messages.end_txn import EndTxnRequest
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequest,
     TxnOffsetCommitRequestPartition,
     TxnOffsetCommitRequestTopic,
 )
-from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
-from tautolog.core.records.record import build
-from tautolog.core.transactions.records import transaction_key, transaction_value
+from tautolog.protocol.records.record import build
 
 NAME = "payments"
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 from support.stepper import WALL_MS, Counting
 from tautolog.core.broker import Broker
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.api_keys import NAMES
-from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig
-from tautolog.core.node import Disconnect, Peer, Ready, Reply, Report, Request
-from tautolog.core.ports import Instant, StorageError, StorageFull
+from tautolog.core.runtime.node import Disconnect, Peer, Ready, Reply, Report, Request
+from tautolog.core.runtime.ports import Instant, StorageError, StorageFull
+from tautolog.protocol import codec
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.api_keys import NAMES
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.stepper import Stepper
-from tautolog.wire import codec
 
 PEER = Peer(1, "/127.0.0.1")
 KEYS = {name: key for key, name in NAMES.items()}

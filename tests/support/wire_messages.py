@@ -5,8 +5,8 @@ from importlib import import_module
 from random import Random
 from typing import Any
 
-from tautolog.core.messages import api_keys
-from tautolog.wire import schema
+from tautolog.protocol import schema
+from tautolog.protocol.messages import api_keys
 
 RANGES = {
     "int8": (-(2**7), 2**7 - 1),
@@ -45,7 +45,7 @@ def build(random: Random, name: str, kind: str, version: int, veto: Veto | None 
 class Builder:
     def __init__(self, random: Random, name: str, version: int, veto: Veto | None) -> None:
         self.random = random
-        self.module = import_module(f"tautolog.core.messages.{name}")
+        self.module = import_module(f"tautolog.protocol.messages.{name}")
         self.version = version
         self.veto = veto
 

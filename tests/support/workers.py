@@ -10,8 +10,9 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.errors import GroupCoordinatorNotAvailableError
 
 from support.served import TIMEOUT_S
-from tautolog.worker import Worker, kafka
-from tautolog.worker.refusals import AnswerError
+from tautolog.worker import Worker
+from tautolog.worker.connections import kafka
+from tautolog.worker.connections.refusals import AnswerError
 
 QUICK = {"session_timeout_ms": 6000, "heartbeat_interval_ms": 200, "retry_backoff_ms": 20}
 """Settings with short timeouts."""

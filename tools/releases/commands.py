@@ -16,7 +16,10 @@ TABLES = {
     "profile": ["tautolog.campaign.profiles:PROFILES"],
     "experiment": ["tautolog.experiments.catalog:EXPERIMENTS"],
     "defect": ["tautolog.demo.breaks:BREAKS", "tautolog.campaign.demo.breaks:BREAKS"],
-    "protection": ["tautolog.core.protections:Protection.__members__"],
+    "protection": [
+        "tautolog.core.runtime.protections:Protection.__members__",
+        "tautolog.core.protections:Protection.__members__",
+    ],
     "fix": ["tautolog_spec.fixes:Fix.__members__"],
     "rules": ["tautolog_checkers.kafka.rules:NAMED", "tautolog_checkers.kafka.profiles:NAMED"],
     "anomaly": ["tautolog_checkers.kafka.rules:CLASSES", "tautolog_checkers.kafka.profiles:CLASSES"],

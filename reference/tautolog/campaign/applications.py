@@ -11,10 +11,10 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
-from tautolog.core.node import Reply
-from tautolog.core.ports import Instant
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.node import Reply
+from tautolog.core.runtime.ports import Instant
 from tautolog.history.recorder import Recorder
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.batches import Delivery

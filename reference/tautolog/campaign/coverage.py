@@ -23,13 +23,11 @@ from tautolog import core
 from tautolog.campaign.run import Result
 from tautolog.campaign.swarm.features import Feature
 from tautolog.core import api
-from tautolog.core.situations import Situation
+from tautolog.core.runtime.situations import Situation
 from tautolog.sim.faults import FAULTS
 from tautolog_files import read_text
 
 CORE: Final = Path(core.__file__).resolve().parent
-GENERATED: Final = CORE / "messages"
-"""The messages are generated from Kafka's schemas, and have no logic. They would only raise the share."""
 
 
 def counts_statements() -> bool:
@@ -68,9 +66,7 @@ def _handlers_called() -> Iterator[set[str]]:
 @cache
 def _meter() -> Any:
     """The one meter of this process. coverage.py keeps each meter until the process ends, so one for each run would fill the memory."""
-    meter = import_module("coverage").Coverage(
-        data_file=None, config_file=False, include=[f"{CORE}/*"], omit=[f"{GENERATED}/*"]
-    )
+    meter = import_module("coverage").Coverage(data_file=None, config_file=False, include=[f"{CORE}/*"])
     meter.set_option("run:disable_warnings", ["already-imported", "no-data-collected"])
     return meter
 
@@ -90,7 +86,7 @@ def _lines_run() -> Iterator[dict[str, list[int]]]:
         meter.stop()
     data = meter.get_data()
     for name, module in list(sys.modules.items()):
-        if name.startswith(core.__name__) and not name.startswith(f"{core.__name__}.{GENERATED.name}"):
+        if name.startswith(core.__name__):
             path = Path(module.__file__ or "").resolve()
             lines[path.relative_to(CORE).as_posix()] = data.lines(str(path)) or []
     data.erase()
@@ -151,8 +147,7 @@ class Coverage:
         )
         files = []
         for path in sorted(CORE.rglob("*.py")):
-            if GENERATED not in path.parents:
-                _, statements, _, missing, _ = meter.analysis2(str(path))
-                files.append(FileCoverage(path.relative_to(CORE).as_posix(), len(statements), missing))
+            _, statements, _, missing, _ = meter.analysis2(str(path))
+            files.append(FileCoverage(path.relative_to(CORE).as_posix(), len(statements), missing))
         meter.get_data().erase()
         return sorted(files, key=lambda one: -len(one.missing))

@@ -9,7 +9,7 @@ from importlib import import_module
 from typing import Any, Final
 
 from tautolog import __version__
-from tautolog.extras import how_to_install
+from tautolog.common.extras import how_to_install
 
 CONNECT_SECONDS: Final = 30
 

@@ -13,7 +13,7 @@ from typing import Any, Final, TypeAlias
 from tautolog.campaign.dask_cluster import dask_workers
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.run import Result, RunFailed
-from tautolog.processes import process_pool
+from tautolog.common.processes import process_pool
 from tautolog.sim.plan import Plan
 from tautolog.sim.shrinking import shrink
 from tautolog_checkers.guarantees import broken_guarantee

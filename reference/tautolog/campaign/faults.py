@@ -11,7 +11,7 @@ from typing import Final
 
 from tautolog.campaign.profiles import Profile
 from tautolog.history.recorder import Recorder
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Stream
 from tautolog.sim.faults import FAULTS, Fault, apply
 from tautolog.sim.process import State

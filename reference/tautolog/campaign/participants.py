@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from tautolog.campaign.applications import Application, SharedState
-from tautolog.core.node import Request
+from tautolog.core.runtime.node import Request
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.link import Destination
 from tautolog.sim.clients.process import ClientProcess

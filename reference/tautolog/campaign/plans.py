@@ -21,9 +21,9 @@ from tautolog.campaign.run import Result, Run
 from tautolog.campaign.swarm.features import Feature, Focus, Mix, draw_mix
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 from tautolog.drawing.watching import Watch
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Choices, Constant, Seeded
 from tautolog.sim.faults import FAULTS
 from tautolog.sim.plan import Plan, PlanError, read

@@ -19,10 +19,6 @@ import attrs
 from tautolog import __version__
 from tautolog.campaign import endless_steps, sharing
 from tautolog.campaign.applications import SharedState
-from tautolog.campaign.checks import Check, Heard, Running, loading, steps
-from tautolog.campaign.checks.basic import BasicChecks
-from tautolog.campaign.checks.connections import Connections
-from tautolog.campaign.checks.tiering import RemoteObjects
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.faults import Nemesis
 from tautolog.campaign.healing.ending import HealingEnding
@@ -40,15 +36,19 @@ from tautolog.campaign.swarm.tolerance import Tolerance
 from tautolog.campaign.workload import Workload
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.node import Request
-from tautolog.core.protections import Protection
-from tautolog.core.situations import Situation
+from tautolog.core.runtime.node import Request
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.situations import Situation
 from tautolog.history.recorder import Recorder
-from tautolog.net.node import Fsync
-from tautolog.refinement.lines import why_shortened
-from tautolog.refinement.remote_storage import RemoteStorageTrace
-from tautolog.refinement.share import ShareTrace
-from tautolog.refinement.traces import Traces
+from tautolog.invariants import Check, Heard, Running, loading, steps
+from tautolog.invariants.basic import BasicChecks
+from tautolog.invariants.log.tiering import RemoteObjects
+from tautolog.invariants.refinement.lines import why_shortened
+from tautolog.invariants.refinement.remote_storage import RemoteStorageTrace
+from tautolog.invariants.refinement.share import ShareTrace
+from tautolog.invariants.refinement.traces import Traces
+from tautolog.invariants.requests.connections import Connections
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Choices, Seeded
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.link import Destination
@@ -186,7 +186,7 @@ class Run:
             self.participants = healing_cluster = Healing(self.world, self.shared, mix, make_broker)
             self._checks = [healing_cluster.observer]
         else:
-            self._checks = [*steps.checks(mix), *loading.checks(), RemoteObjects(self.world.store)]
+            self._checks = [*steps.checks(mix.fsync), *loading.checks(), RemoteObjects(self.world.store)]
             self._limits = settings.limits(choices, mix)
             self.participants = Swarm(self.world, self.shared, mix, make_broker)
             self._checks.append(Connections(self.participants.brokers))

@@ -8,9 +8,9 @@ from typing import Any, Final
 import attrs
 
 from tautolog.campaign.applications import Application, MemberApplication, ReadingHabits, SharedState, key_of
-from tautolog.core.node import Reply
-from tautolog.core.ports import Instant
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.node import Reply
+from tautolog.core.runtime.ports import Instant
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.fetching import Consumed

@@ -27,8 +27,8 @@ from tautolog.campaign.participants import Make, Participants
 from tautolog.campaign.profiles import Profile
 from tautolog.campaign.transactional import CopyingApplication, TransactionApplication, TransactionHabits
 from tautolog.core.broker import Broker
-from tautolog.core.messages import api_keys
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
+from tautolog.protocol.messages import api_keys
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.link import SPOKEN

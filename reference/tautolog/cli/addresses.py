@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from tautolog.cli.errors import Usage
-from tautolog.core.node import Address
+from tautolog.common.values import plain_address
+from tautolog.core.runtime.node import Address
 from tautolog.net.addresses import read_address
-from tautolog.net.directory import Refused
-from tautolog.values import plain_address
+from tautolog.net.disk.directory import Refused
 
 
 def parse_address(option: str, text: str) -> Address:

@@ -11,7 +11,7 @@ from typing import IO, Any, NoReturn
 import click
 
 from tautolog.cli import printing
-from tautolog.extras import missing_extra
+from tautolog.common.extras import missing_extra
 from tautolog_files import UnreadableError
 
 DONE, VIOLATED, UNKNOWN, USAGE, BUG, DISK_FAILED = 0, 1, 2, 64, 70, 74

@@ -6,7 +6,7 @@ import json
 import logging
 from datetime import UTC, datetime
 
-from tautolog.text import log_entry
+from tautolog.common.text import log_entry
 
 
 class PlainLines(logging.Formatter):

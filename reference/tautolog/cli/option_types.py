@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from tautolog import values
+from tautolog.common import values
 
 
 def _path(value: Any) -> Any:

@@ -1,6 +1,6 @@
 """Prints results: a table on a terminal, tab-separated lines in a pipe, or one JSON document.
 
-All text of the commands leaves through this module, and is escaped here (`tautolog.text`). So a command never has to ask whether a
+All text of the commands leaves through this module, and is escaped here (`tautolog.common.text`). So a command never has to ask whether a
 name comes from a client. Only the records of `consume` and the content of files are written as they are.
 """
 
@@ -14,8 +14,8 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
-from tautolog.text import count as count  # noqa: PLC0414  # commands use it with the functions here
-from tautolog.text import escaped, escaped_lines, json_text
+from tautolog.common.text import count as count  # noqa: PLC0414  # commands use it with the functions here
+from tautolog.common.text import escaped, escaped_lines, json_text
 
 if TYPE_CHECKING:
     from rich.console import Console

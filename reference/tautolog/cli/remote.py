@@ -10,12 +10,12 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
-from tautolog import values
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
 from tautolog.client import config_names
 from tautolog.client import configs as client_config
 from tautolog.client.cluster import Cluster
+from tautolog.common import values
 
 BOOTSTRAP: Final = "127.0.0.1:9092"
 

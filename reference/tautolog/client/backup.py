@@ -22,8 +22,8 @@ from tautolog.client.positions import by_index
 from tautolog.client.reading.fetching import Fetcher
 from tautolog.client.records import Outgoing
 from tautolog.client.sending import FLUSH_SECONDS, Sender
-from tautolog.net.directory import sync_folder
-from tautolog.net.system import full_sync
+from tautolog.net.disk.directory import sync_folder
+from tautolog.net.disk.system import full_sync
 
 if TYPE_CHECKING:
     from kafka import KafkaAdminClient, TopicPartition

@@ -11,9 +11,9 @@ from struct import Struct
 from struct import error as struct_error
 from typing import Any, Final
 
-from tautolog.core.messages._base import Buffer
-from tautolog.core.messages.fetch import PartitionData
-from tautolog.core.records.batch import (
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.fetch import PartitionData
+from tautolog.protocol.records.batch import (
     COMPRESSION_MASK,
     CONTROL,
     HEADER,
@@ -25,9 +25,9 @@ from tautolog.core.records.batch import (
     Batch,
     parse,
 )
-from tautolog.core.records.codecs import plain
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Record
+from tautolog.protocol.records.codecs import plain
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import Record
 
 CHECKED_FROM: Final = 21
 OLD_CHECKED_FROM: Final = 16

@@ -15,17 +15,17 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from tautolog import values
 from tautolog.client import config_names, tunnel
 from tautolog.client import configs as client_config
 from tautolog.client import library as client_library
 from tautolog.client.connection import Connection
 from tautolog.client.errors import LOG_WARNING, Failed, InvalidInput, Warn
 from tautolog.client.protocol import Session, name_of_code
-from tautolog.core.errors import ErrorCode, ProtocolError
-from tautolog.core.security.scram import LoginError
+from tautolog.common import values
 from tautolog.net.security import tls
 from tautolog.net.security.settings import SettingsError
+from tautolog.protocol.errors import ErrorCode, ProtocolError
+from tautolog.protocol.scram import LoginError
 
 if TYPE_CHECKING:
     from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer

@@ -20,7 +20,7 @@ def _cramjam() -> Any:
 
 
 def _expanded(codec: str, data: bytes) -> bytes:
-    from tautolog.core.records.codecs import Codec, decompress
+    from tautolog.protocol.records.codecs import Codec, decompress
 
     return bytes(decompress(Codec[codec], data))
 

@@ -6,8 +6,8 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from tautolog import values
 from tautolog.client.errors import InvalidInput
+from tautolog.common import values
 
 _OF_LIBRDKAFKA: Final = {
     "compression.codec": "compression.type",

@@ -8,10 +8,10 @@ from typing import Any
 
 from tautolog.client.errors import InvalidInput
 from tautolog.client.protocol import Api, Session
-from tautolog.core.errors import ProtocolError
-from tautolog.core.messages._base import Message
 from tautolog.net.security.client import ClientSecurity
-from tautolog.wire.frames import SIZE_BYTES
+from tautolog.protocol.errors import ProtocolError
+from tautolog.protocol.frames import SIZE_BYTES
+from tautolog.protocol.messages._base import Message
 
 
 class Connection:

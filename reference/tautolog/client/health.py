@@ -1,4 +1,4 @@
-"""Finds what is wrong with a cluster, and says what to do. `tautolog.net.health` counts the same kinds of problems for the metrics.
+"""Finds what is wrong with a cluster, and says what to do. `tautolog.net.monitor.health` counts the same kinds of problems for the metrics.
 
 A cluster is healthy if it has a controller, each broker runs, each voter counts, no broker reports an error of its own, and each
 partition has a leader, all its replicas in sync, and no hanging transaction. A replica that a move is adding does not have to be in sync.
@@ -22,12 +22,12 @@ from tautolog.client.link import Link, Unanswered, Unsupported, connect
 from tautolog.client.protocol import METADATA
 from tautolog.client.reading import own_problems, partitions, quorum
 from tautolog.client.reading.partitions import NOBODY, Partition, View
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.common.text import count
 from tautolog.core.metadata import names as topic_names
 from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.quorum.standing import Quorum, State
-from tautolog.core.topic_partition import TopicPartition
-from tautolog.text import count
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.topic_partition import TopicPartition
 
 NAMED: Final = 3
 """The text of a problem names so many partitions."""

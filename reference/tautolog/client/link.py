@@ -1,7 +1,7 @@
 """Sends requests to single brokers, over connections of its own.
 
 The public methods of kafka-python are not enough: they cannot ask a follower, they know only classic groups, they lack some APIs and
-drop the error messages of others, and one broker that is down fails a whole call. So the messages are those of `tautolog.wire`.
+drop the error messages of others, and one broker that is down fails a whole call. So the messages are those of `tautolog.protocol`.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from typing import Any, Final, TypeVar
 from tautolog.client.cluster import BROKEN, TIMEOUT_SECONDS, Cluster
 from tautolog.client.errors import Failed
 from tautolog.client.protocol import METADATA, Api
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 
 ANSWER_MS: Final = 5000
 CHANGE_MS: Final = 30_000

@@ -13,9 +13,9 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from tautolog import values
 from tautolog.client.cluster import Cluster, with_retries
 from tautolog.client.errors import Failed, InvalidInput
+from tautolog.common import values
 
 if TYPE_CHECKING:
     from kafka import KafkaAdminClient, TopicPartition

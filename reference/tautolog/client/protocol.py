@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-from tautolog.core.errors import ErrorCode, ProtocolError
-from tautolog.core.messages import api_keys
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
-from tautolog.wire.codec import decode_response, encode_request
-from tautolog.wire.frames import frame_size
+from tautolog.protocol.codec import decode_response, encode_request
+from tautolog.protocol.errors import ErrorCode, ProtocolError
+from tautolog.protocol.frames import frame_size
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 
 FIRST_ANSWER_BYTES: Final = 2**20
 """The first answer is small, unless the peer speaks another protocol."""

@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from tautolog.client import positions
 from tautolog.client.errors import InvalidInput
-from tautolog.text import json_text
+from tautolog.common.text import json_text
 
 Printer = Callable[[Any], bytes]
 """Takes a record and returns the bytes to print."""

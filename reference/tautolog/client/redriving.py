@@ -30,10 +30,10 @@ from tautolog.client.reading import groups, partitions
 from tautolog.client.reading.fetching import PARTITION_BYTES, Fetched, Fetcher
 from tautolog.client.records import Outgoing
 from tautolog.client.sending import Sender
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.records.codecs import MOST_BYTES
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.records.codecs import MOST_BYTES
+from tautolog.protocol.topic_partition import TopicPartition
 
 ID_TOPIC: Final = "tautolog.id.topic"
 """A worker lets the id count only on this topic."""

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from tautolog.client import nulls, records
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
-from tautolog.core.errors import ErrorCode
+from tautolog.protocol.errors import ErrorCode
 
 if TYPE_CHECKING:
     from kafka import KafkaProducer

@@ -18,17 +18,17 @@ from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading import own_problems, partitions
 from tautolog.client.reading.fetching import Fetched
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.discard_set_aside import DiscardSetAsideRequest
-from tautolog.core.messages.list_set_aside import ListSetAsideRequest
-from tautolog.core.messages.read_set_aside import ReadSetAsideRequest
-from tautolog.core.problems import SET_ASIDE
-from tautolog.core.records.batch import Batch, batches
-from tautolog.core.records.control import ControlType, read_end_marker
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import batch_records
+from tautolog.core.runtime.problems import SET_ASIDE
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.discard_set_aside import DiscardSetAsideRequest
+from tautolog.protocol.messages.list_set_aside import ListSetAsideRequest
+from tautolog.protocol.messages.read_set_aside import ReadSetAsideRequest
+from tautolog.protocol.records.batch import Batch, batches
+from tautolog.protocol.records.control import ControlType, read_end_marker
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import batch_records
 
 SUFFIX: Final = ".backup"
 

@@ -10,7 +10,6 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from tautolog import values
 from tautolog.client import nulls, positions, records, redriving
 from tautolog.client.admin import groups, topics
 from tautolog.client.cluster import Cluster
@@ -20,6 +19,7 @@ from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.overview import Row
 from tautolog.client.reading.search import whole
 from tautolog.client.sending import FLUSH_SECONDS, Sender
+from tautolog.common import values
 from tautolog.console import fields
 
 _log = logging.getLogger("tautolog.console")

@@ -12,8 +12,8 @@ from tautolog.client.errors import Failed
 from tautolog.client.link import connect
 from tautolog.client.reading.overview import Row
 from tautolog.console import fields
-from tautolog.core.errors import ErrorCode
 from tautolog.core.metadata.acls import Filter
+from tautolog.protocol.errors import ErrorCode
 
 _SECRET_NAME: Final = re.compile(
     r"(?i)(password|passphrase|secret|token|credentials?|jaas\.config|user\.info|[._]key)$"

@@ -1,7 +1,7 @@
 """The broker as a node: it finds the handler of each request.
 
 The caller passes in requests, time, random numbers and a disk, and takes effects out of the outbox (see
-`tautolog.core.node`). The broker does not see bytes, sockets or clocks. An invalid request can close its
+`tautolog.core.runtime.node`). The broker does not see bytes, sockets or clocks. An invalid request can close its
 connection, and so can a bug in its handler. Neither stops the broker.
 
 If only the active controller can execute a request, the broker forwards it.
@@ -13,26 +13,17 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from tautolog.core import api, control
+from tautolog.core import api
 from tautolog.core.api import _lists
 from tautolog.core.api._runs import run_length
 from tautolog.core.disk_state import needs_no_sync
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.api_keys import API_VERSIONS
-from tautolog.core.node import (
-    CONTROLLERS,
-    ITSELF,
-    Disconnect,
-    Durable,
-    Left,
-    Peer,
-    Ready,
-    Reply,
-    Request,
-)
-from tautolog.core.ports import Chance, Instant, Storage
-from tautolog.core.runtime import REFUSAL_MS, LocalToken
+from tautolog.core.runtime import control
+from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Disconnect, Durable, Left, Peer, Ready, Reply, Request
+from tautolog.core.runtime.ports import Chance, Instant, Storage
+from tautolog.core.runtime.runtime import REFUSAL_MS, LocalToken
 from tautolog.core.services import Services
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.api_keys import API_VERSIONS
 
 FORGET_RECORDS_MS: Final = 60_000
 """A request that a bug has ended never releases its records. They stop counting this long after the end of their connection."""

@@ -10,21 +10,21 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeAlias, cast
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.describe_quorum import (
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.quorum.member import TOPIC
+from tautolog.core.quorum.quorum import Quorum
+from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Answer, Durable, Failure, FailureKind, Outcome, Peer
+from tautolog.core.runtime.runtime import LocalToken, Runtime, Then
+from tautolog.core.runtime.timers import Action, Timer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.describe_quorum import (
     DescribeQuorumRequest,
     DescribeQuorumRequestPartitionData,
     DescribeQuorumRequestTopicData,
     DescribeQuorumResponse,
 )
-from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import CONTROLLERS, ITSELF, Answer, Durable, Failure, FailureKind, Outcome, Peer
-from tautolog.core.quorum.member import TOPIC
-from tautolog.core.quorum.quorum import Quorum
-from tautolog.core.runtime import LocalToken, Runtime, Then
-from tautolog.core.timers import Action, Timer
 
 CHANNEL: Final = "controller"
 FORWARDED: Final = "forwarded"

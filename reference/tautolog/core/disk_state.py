@@ -1,6 +1,6 @@
 """Whether the disk of this node works, and what the node does while it does not.
 
-The server decides it (`tautolog.net.disk_probe`). `/ready`, the metrics, `cluster health` and the hand-over all use this one state.
+The server decides it (`tautolog.net.disk.disk_probe`). `/ready`, the metrics, `cluster health` and the hand-over all use this one state.
 
 While the disk does not work:
 
@@ -17,15 +17,15 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from tautolog.core.lifecycle import Lifecycle
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.list_offsets import ListOffsetsRequest
-from tautolog.core.node import Request
 from tautolog.core.partition.replicas import Replicas
-from tautolog.core.problems import OwnProblem
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.remote.tiering import Tiering
-from tautolog.core.runtime import Runtime
-from tautolog.core.timers import Timer
+from tautolog.core.runtime.node import Request
+from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Timer
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.list_offsets import ListOffsetsRequest
 
 RETAIN_AGAIN_MS: Final = 5000
 _WITHOUT_DISK: Final = frozenset(
@@ -48,7 +48,7 @@ def needs_no_sync(request: Request) -> bool:
 
 
 class Kind(StrEnum):
-    """Why a disk does not work. The values are kinds of `tautolog.core.problems`."""
+    """Why a disk does not work. The values are kinds of `tautolog.core.runtime.problems`."""
 
     FULL = "disk-full"
     STALLED = "disk-stalled"

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Mapping
 from copy import copy
 from typing import Final
 
-from tautolog.core.messages.describe_log_dirs import DescribeLogDirsResponse
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.messages.describe_log_dirs import DescribeLogDirsResponse
+from tautolog.protocol.topic_partition import TopicPartition
 
 MOST_MARGIN_BYTES: Final = 1 << 30
 """The margin is 5 % of the disk, but not more than this."""

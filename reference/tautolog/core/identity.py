@@ -18,16 +18,16 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
-from tautolog.core import control
 from tautolog.core.controller.controller import Controller
-from tautolog.core.messages import api_keys
 from tautolog.core.metadata import founding
 from tautolog.core.metadata.image import Image
-from tautolog.core.node import FOUNDING_MARK, METADATA_FOLDER, Address, Durable, Request
-from tautolog.core.ports import StorageError
-from tautolog.core.problems import OwnProblem
-from tautolog.core.protections import Protection
 from tautolog.core.quorum import notes
+from tautolog.core.runtime import control
+from tautolog.core.runtime.node import FOUNDING_MARK, METADATA_FOLDER, Address, Durable, Request
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.protections import Protection
+from tautolog.protocol.messages import api_keys
 
 FILE: Final = "founding"
 _HARMLESS: Final = frozenset({api_keys.API_VERSIONS, api_keys.COMPARE_NODES, api_keys.DESCRIBE_CONFIGS})

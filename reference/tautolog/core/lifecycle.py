@@ -17,24 +17,24 @@ from typing import Final, cast
 
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.control import HEARTBEATS
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
-from tautolog.core.messages.broker_registration import (
+from tautolog.core.metadata import cordons, data_version, disks, displaced
+from tautolog.core.metadata.publisher import Changes, Metadata
+from tautolog.core.runtime.control import HEARTBEATS
+from tautolog.core.runtime.node import METADATA_FOLDER, Answer, Outcome, Ready
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Action, Timer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
+from tautolog.protocol.messages.broker_registration import (
     BrokerRegistrationRequest,
     BrokerRegistrationResponse,
     Feature,
     Listener,
 )
-from tautolog.core.metadata import cordons, data_version, disks, displaced
-from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.node import METADATA_FOLDER, Answer, Outcome, Ready
-from tautolog.core.ports import StorageError
-from tautolog.core.protections import Protection
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.timers import Action, Timer
 
 CHANGES = Part.LIFECYCLE
 

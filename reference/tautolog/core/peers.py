@@ -1,6 +1,6 @@
 """Each node asks some others for their clock, their founding and their process, as often as it sends heartbeats (CompareNodes).
 
-It asks the voters, a few brokers, and each address that the metadata has for its own id. `tautolog.core.clock` and
+It asks the voters, a few brokers, and each address that the metadata has for its own id. `tautolog.core.runtime.clock` and
 `tautolog.core.identity` act on the answers. An older release does not know the request, and counts as silent.
 
 Only an answer proves that two processes run with one id: it was made after this process had asked. A request may be a late one of the
@@ -13,18 +13,19 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final, cast
 
-from tautolog.core import clock, identity
+from tautolog.core import identity
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.control import COMPARISONS
 from tautolog.core.identity import Identity
 from tautolog.core.lifecycle import Lifecycle
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.compare_nodes import CompareNodesRequest, CompareNodesResponse, NodeProblem
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import CONTROLLERS, Address, Answer, Durable, Outcome
-from tautolog.core.problems import SEVERITIES, OwnProblem
-from tautolog.core.protections import Protection
 from tautolog.core.quorum.quorum import Quorum
+from tautolog.core.runtime import clock
+from tautolog.core.runtime.control import COMPARISONS
+from tautolog.core.runtime.node import CONTROLLERS, Address, Answer, Durable, Outcome
+from tautolog.core.runtime.problems import SEVERITIES, OwnProblem
+from tautolog.core.runtime.protections import Protection
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.compare_nodes import CompareNodesRequest, CompareNodesResponse, NodeProblem
 
 COMPARE: Final = api_keys.COMPARE_NODES, (0, 0)
 TIMEOUT_MS: Final = 2000

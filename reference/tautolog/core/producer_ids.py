@@ -6,11 +6,11 @@ from collections.abc import Callable
 from typing import Final, cast
 
 from tautolog.core.channel import ControllerChannel
-from tautolog.core.errors import ErrorCode
 from tautolog.core.lifecycle import Lifecycle
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.allocate_producer_ids import AllocateProducerIdsRequest, AllocateProducerIdsResponse
-from tautolog.core.node import Answer, Outcome
+from tautolog.core.runtime.node import Answer, Outcome
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest, AllocateProducerIdsResponse
 
 ALLOCATE: Final = api_keys.ALLOCATE_PRODUCER_IDS, (0, 0)
 

@@ -17,8 +17,8 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata.image import Entity, Image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import QuotaPart
-from tautolog.core.node import Mute, Peer
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.node import Mute, Peer
+from tautolog.core.runtime.runtime import Runtime
 
 PRODUCED: Final = "producer_byte_rate"
 CONSUMED: Final = "consumer_byte_rate"

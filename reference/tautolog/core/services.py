@@ -20,18 +20,33 @@ from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
 from tautolog.core.controller.spreading import Spreading
 from tautolog.core.disk_state import DiskState
-from tautolog.core.errors import ErrorCode, InvariantBroken, NodeRefused, ProtocolError
+from tautolog.core.errors import InvariantBroken, NodeRefused
 from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.identity import Identity
 from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.log.log import Log
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.broker_registration import Feature, Listener
 from tautolog.core.metadata import features
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.listed import Listed
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.node import (
+from tautolog.core.partition.fetches import Fetches
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.refused import RefusedBatches
+from tautolog.core.partition.replicas import Replicas
+from tautolog.core.peers import Peers
+from tautolog.core.producer_ids import ProducerIds
+from tautolog.core.quorum.member import Timing
+from tautolog.core.quorum.quorum import Quorum
+from tautolog.core.quorum.records import Voter, VoterEndpoint
+from tautolog.core.quorum.voters import Voters
+from tautolog.core.quotas import Quotas
+from tautolog.core.remote.place import Place
+from tautolog.core.remote.port import ObjectStore
+from tautolog.core.remote.reading import RemoteReads
+from tautolog.core.remote.tiering import Tiering
+from tautolog.core.repair.repairs import Repairs
+from tautolog.core.repair.scrubber import Scrubber
+from tautolog.core.runtime.node import (
     CONTROLLERS,
     Address,
     Answer,
@@ -43,37 +58,23 @@ from tautolog.core.node import (
     Peer,
     Request,
 )
-from tautolog.core.partition.fetches import Fetches
-from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.refused import RefusedBatches
-from tautolog.core.partition.replicas import Replicas
-from tautolog.core.peers import Peers
-from tautolog.core.ports import Chance, NewerDataError, Storage, SyncFailed
-from tautolog.core.producer_ids import ProducerIds
-from tautolog.core.protections import Protection
-from tautolog.core.quorum.member import Timing
-from tautolog.core.quorum.quorum import Quorum
-from tautolog.core.quorum.records import Voter, VoterEndpoint
-from tautolog.core.quorum.voters import Voters
-from tautolog.core.quotas import Quotas
-from tautolog.core.reloading import Part, interrupted
-from tautolog.core.remote.place import Place
-from tautolog.core.remote.port import ObjectStore
-from tautolog.core.remote.reading import RemoteReads
-from tautolog.core.remote.tiering import Tiering
-from tautolog.core.repair.repairs import Repairs
-from tautolog.core.repair.scrubber import Scrubber
-from tautolog.core.runtime import LocalToken, Runtime
+from tautolog.core.runtime.ports import Chance, NewerDataError, Storage, SyncFailed
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part, interrupted
+from tautolog.core.runtime.runtime import LocalToken, Runtime
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.timers import Action
 from tautolog.core.share.coordinator import ShareCoordinator
 from tautolog.core.share.dead_letters import DeadLetters
 from tautolog.core.share.fetches import ShareFetches
 from tautolog.core.share.leader import ShareLeader
-from tautolog.core.situations import Situation
-from tautolog.core.slices import Work
-from tautolog.core.timers import Action
 from tautolog.core.topic_creation import TopicCreation
 from tautolog.core.transactions.coordinator import TransactionCoordinator
 from tautolog.core.transactions.verification import Verification
+from tautolog.protocol.errors import ErrorCode, ProtocolError
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.broker_registration import Feature, Listener
 
 CLIENTS: Final = "PLAINTEXT"
 RELOAD_AGAIN_MS: Final = 5000

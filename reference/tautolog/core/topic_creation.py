@@ -13,20 +13,20 @@ from typing import Final, TypeAlias, cast
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.controller.config_changes import MIN_INSYNC
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.create_topics import (
+from tautolog.core.metadata import names
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.quotas import mutation_rate
+from tautolog.core.runtime.node import ITSELF, Answer, Outcome, Peer
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.create_topics import (
     CreatableTopic,
     CreatableTopicConfig,
     CreatableTopicResult,
     CreateTopicsRequest,
     CreateTopicsResponse,
 )
-from tautolog.core.metadata import names
-from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import ITSELF, Answer, Outcome, Peer
-from tautolog.core.quotas import mutation_rate
-from tautolog.core.runtime import Runtime
 
 CREATE_TOPICS: Final = api_keys.CREATE_TOPICS, (7, 7)
 TIMEOUT_MS: Final = 5000

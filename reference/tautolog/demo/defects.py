@@ -10,17 +10,17 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from tautolog.core.errors import ErrorCode
 from tautolog.core.log.log import Log
-from tautolog.core.messages._base import Buffer
 from tautolog.core.partition.joining import Following
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import Appended
 from tautolog.core.partition.validation import Checked
-from tautolog.core.ports import Instant
-from tautolog.core.records.batch import Batch, assign, parse
-from tautolog.core.records.record import build, records
-from tautolog.net.storage import FileStorage
+from tautolog.core.runtime.ports import Instant
+from tautolog.net.disk.storage import FileStorage
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import Batch, assign, parse
+from tautolog.protocol.records.record import build, records
 
 HELD_BYTES = 8 * 1024
 """The number of bytes that `unsynced_ack` keeps in memory before it writes them to a file."""

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from tautolog.core.control import METADATA_TOPIC_ID
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Buffer
-from tautolog.core.messages.api_keys import API_VERSIONS, NAMES
 from tautolog.core.quorum.member import TOPIC
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import records
+from tautolog.core.runtime.control import METADATA_TOPIC_ID
 from tautolog.drawing.watching import METADATA, Message
-from tautolog.wire.codec import decode_request, decode_response
+from tautolog.protocol.codec import decode_request, decode_response
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.api_keys import API_VERSIONS, NAMES
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import records
 
 FEW: Final = 3
 """Up to how many records are listed one by one."""

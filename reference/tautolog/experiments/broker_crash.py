@@ -16,11 +16,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from tautolog.core.ports import Chance
-from tautolog.core.records.record import records
+from tautolog.core.runtime.ports import Chance
 from tautolog.experiments.charts import Bars, draw_bars
 from tautolog.experiments.cluster import three_brokers
 from tautolog.experiments.experiment import ANY, Experiment, Row, Settings, merged, spelled
+from tautolog.protocol.records.record import records
 from tautolog.sim.clients.batches import Batch, Lane
 from tautolog.sim.clients.producer import Producer
 from tautolog.sim.cluster import Cluster, Topic

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from tautolog.client.scaling import Load, Policy
-from tautolog.core.ports import Chance
+from tautolog.core.runtime.ports import Chance
 from tautolog.experiments.charts import Curves, draw_curves
 from tautolog.experiments.cluster import three_brokers
 from tautolog.experiments.experiment import HANDLER_MS, Experiment, Row, Settings

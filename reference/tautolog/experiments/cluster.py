@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 from tautolog.core.broker import Broker
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded, Stream
 from tautolog.sim.cluster import Cluster
 from tautolog.sim.disk import SimDisk

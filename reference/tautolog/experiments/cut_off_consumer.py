@@ -19,7 +19,7 @@ from itertools import pairwise
 from typing import Any, Final
 
 from tautolog.client.watchdog import Watchdog
-from tautolog.core.ports import Chance
+from tautolog.core.runtime.ports import Chance
 from tautolog.experiments.charts import Bars, draw_bars
 from tautolog.experiments.cluster import three_brokers
 from tautolog.experiments.experiment import ANY, Experiment, Row, Settings, merged

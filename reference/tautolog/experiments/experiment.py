@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 
 import attrs
 
-from tautolog.processes import process_pool
+from tautolog.common.processes import process_pool
 
 Settings: TypeAlias = Mapping[str, Any]
 Row: TypeAlias = dict[str, Any]

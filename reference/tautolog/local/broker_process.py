@@ -14,10 +14,10 @@ from functools import partial
 from pathlib import Path
 from typing import IO, Final
 
+from tautolog.common.text import escape_record
 from tautolog.local.process import READY, Fork, ready_on
-from tautolog.net.directory import Refused
+from tautolog.net.disk.directory import Refused
 from tautolog.net.run import Options, run
-from tautolog.text import escape_record
 
 START_S: Final = 60.0
 STOP_S: Final = 15.0

@@ -27,12 +27,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tautolog.core.configs.broker import REPLICATION_FACTORS
-from tautolog.core.node import CONTROLLERS, Address
+from tautolog.core.runtime.node import CONTROLLERS, Address
+from tautolog.core.runtime.store_calls import URL
 from tautolog.core.services import CLIENTS
-from tautolog.core.store_calls import URL
 from tautolog.local.process import Fork, ready_on
 from tautolog.net.addresses import join, read_listeners, write_listeners
-from tautolog.net.directory import CONFIG, MARKER, Refused, check, fresh_id
+from tautolog.net.disk.directory import CONFIG, MARKER, Refused, check, fresh_id
 from tautolog.net.run import check_security, listen
 from tautolog.net.stores.opening import checked_store
 

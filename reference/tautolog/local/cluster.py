@@ -14,26 +14,26 @@ from typing import Any, Final
 
 from tautolog.client import batches
 from tautolog.core.configs.broker import REPLICATION_FACTORS, BrokerConfig
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.list_groups import ListGroupsRequest
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
-from tautolog.core.node import Call, Failure, Outcome
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import batch_records
+from tautolog.core.runtime.node import Call, Failure, Outcome
 from tautolog.local.broker_process import BrokerError, BrokerProcess
 from tautolog.local.ports import reserve
 from tautolog.local.proxy import Proxy
-from tautolog.net.calls import Calls
-from tautolog.net.directory import fresh_id
-from tautolog.net.node import Fsync
+from tautolog.net.disk.directory import fresh_id
 from tautolog.net.run import Options
+from tautolog.net.server.calls import Calls
+from tautolog.net.server.node import Fsync
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.list_groups import ListGroupsRequest
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import batch_records
 
 FETCH: Final = (api_keys.FETCH, (4, 12))
 LIST_OFFSETS: Final = (api_keys.LIST_OFFSETS, (5, 7))

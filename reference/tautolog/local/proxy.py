@@ -19,7 +19,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Self
 
-from tautolog.core.node import Address
+from tautolog.core.runtime.node import Address
 from tautolog.local.ports import reserve
 
 HEADER = struct.Struct(">iHHih")

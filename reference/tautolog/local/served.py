@@ -9,11 +9,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, Self
 
-from tautolog.core.node import Address
+from tautolog.core.runtime.node import Address
 from tautolog.local.process import STOP_S, Program, resident_mb, until
 from tautolog.local.python import TAUTOLOG
 from tautolog.net.addresses import read_address, read_listeners
-from tautolog.net.directory import CONFIG
+from tautolog.net.disk.directory import CONFIG
 
 QUICK_GROUPS: Final = {"group.initial.rebalance.delay.ms": 300}
 """The setting for a short run: by default, a new group waits three seconds for more members."""

@@ -6,8 +6,8 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from tautolog.core.node import Address
-from tautolog.net.directory import Refused
+from tautolog.core.runtime.node import Address
+from tautolog.net.disk.directory import Refused
 
 WILDCARDS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104  # compared, not bound
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 
-from tautolog.core.ports import Instant
+from tautolog.core.runtime.ports import Instant
 
 _NANOSECONDS = 1_000_000
 

@@ -15,11 +15,12 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import trim
 from tautolog.core.configs.support import RULES
 from tautolog.core.metadata import cordons
-from tautolog.core.node import CONTROLLERS, Address
+from tautolog.core.runtime.node import CONTROLLERS, Address
 from tautolog.core.services import CLIENTS
-from tautolog.net import addresses, directory
+from tautolog.net import addresses
 from tautolog.net.addresses import WILDCARDS
-from tautolog.net.directory import Refused
+from tautolog.net.disk import directory
+from tautolog.net.disk.directory import Refused
 from tautolog.net.run import ClientListener, Options
 
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})

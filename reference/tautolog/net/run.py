@@ -1,6 +1,6 @@
 """Runs a broker as a real process: its address, data directory, file descriptors, signals and event loop.
 
-`tautolog.net.server` does the rest. Wrong options raise `Refused` before anything is written. An error that stops a running broker
+`tautolog.net.server.server` does the rest. Wrong options raise `Refused` before anything is written. An error that stops a running broker
 is returned. The address is bound before the data directory is locked.
 """
 
@@ -18,29 +18,26 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from tautolog.common.descriptors import raise_limit
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.messages.broker_registration import Listener
 from tautolog.core.metadata.publisher import Changes
-from tautolog.core.node import CONTROLLERS, Address
-from tautolog.core.ports import StorageError, SyncFailed
 from tautolog.core.quorum.discovery import Discovery, Found
 from tautolog.core.quorum.records import Voter, VoterEndpoint
-from tautolog.core.records import crc32c
 from tautolog.core.remote.place import Place
+from tautolog.core.runtime.node import CONTROLLERS, Address
+from tautolog.core.runtime.ports import StorageError, SyncFailed
+from tautolog.core.runtime.store_calls import URL
 from tautolog.core.security.audit import AUDIT
 from tautolog.core.services import CLIENTS
-from tautolog.core.store_calls import URL
-from tautolog.descriptors import raise_limit
-from tautolog.net import allocator, collector, inventory
+from tautolog.net import allocator, collector
 from tautolog.net.addresses import WILDCARDS, join, read_voters, write_listeners, write_voters
-from tautolog.net.calls import Secured
-from tautolog.net.client_limits import ClientLimits
 from tautolog.net.clock import SystemChance, now
 from tautolog.net.config_notices import Notices
 from tautolog.net.descriptors import divide
-from tautolog.net.directory import (
+from tautolog.net.disk import inventory
+from tautolog.net.disk.directory import (
     MARKER,
     Identity,
     Refused,
@@ -53,23 +50,27 @@ from tautolog.net.directory import (
     refuses_empty,
     stopped_cleanly,
 )
-from tautolog.net.discovery import search
-from tautolog.net.disk_probe import DiskProbe
-from tautolog.net.listener import Limits
-from tautolog.net.meter import Meter
-from tautolog.net.node import Fsync
-from tautolog.net.reserve import ReservingStorage
+from tautolog.net.disk.disk_probe import DiskProbe
+from tautolog.net.disk.reserve import ReservingStorage
+from tautolog.net.disk.storage import FileStorage
+from tautolog.net.disk.system import REAL
+from tautolog.net.monitor.meter import Meter
 from tautolog.net.security.login import connections_of
 from tautolog.net.security.policy import Security
 from tautolog.net.security.settings import SettingsError
-from tautolog.net.server import Endpoint, Server, explain
-from tautolog.net.storage import FileStorage
+from tautolog.net.server.calls import Secured
+from tautolog.net.server.client_limits import ClientLimits
+from tautolog.net.server.discovery import search
+from tautolog.net.server.listener import Limits
+from tautolog.net.server.node import Fsync
+from tautolog.net.server.server import Endpoint, Server, explain
 from tautolog.net.stores.opening import StoreBackend, checked_store, note_use
-from tautolog.net.system import REAL
+from tautolog.protocol.messages.broker_registration import Listener
+from tautolog.protocol.records import crc32c
 
 if TYPE_CHECKING:
-    from tautolog.net.store_calls import Backend
-    from tautolog.web import WebServer
+    from tautolog.common.web import WebServer
+    from tautolog.net.server.store_calls import Backend
 
 _log = logging.getLogger("tautolog")
 SLOW_CHECKSUM = (
@@ -315,7 +316,7 @@ def _observe(options: Options, broker: Broker, server: Server, web: WebServer | 
         return
     meter = server.driver.meter = Meter(server.driver.receive, options.slow_request_ms)
     if web is not None:
-        from tautolog.net.monitor import Monitor  # noqa: PLC0415  # a broker without metrics starts faster
+        from tautolog.net.monitor.monitor import Monitor  # noqa: PLC0415  # a broker without metrics starts faster
 
         web.set_app(Monitor(broker, server, meter, disk))
 
@@ -324,8 +325,8 @@ def _serve_http(options: Options, stack: contextlib.ExitStack) -> WebServer | No
     """Answer health checks from the beginning, because the wait for the cluster has no limit."""
     if options.metrics is None:
         return None
-    from tautolog.net.monitor import starting  # noqa: PLC0415  # a broker without metrics starts faster
-    from tautolog.web import WebServer  # noqa: PLC0415  # same
+    from tautolog.common.web import WebServer  # noqa: PLC0415  # same
+    from tautolog.net.monitor.monitor import starting  # noqa: PLC0415  # a broker without metrics starts faster
 
     try:
         web = stack.enter_context(WebServer(*options.metrics))

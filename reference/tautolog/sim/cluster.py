@@ -7,11 +7,11 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from tautolog.core.broker import Broker
-from tautolog.core.node import CONTROLLERS
 from tautolog.core.quorum.discovery import Discovery
 from tautolog.core.quorum.records import Voter, VoterEndpoint
-from tautolog.net.directory import refuses_empty
-from tautolog.net.node import Fsync
+from tautolog.core.runtime.node import CONTROLLERS
+from tautolog.net.disk.directory import refuses_empty
+from tautolog.net.server.node import Fsync
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.disk import SimDisk

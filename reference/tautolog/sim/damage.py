@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.compaction import SWAP
 from tautolog.core.log.segment import LOG, file_name, offsets_of
-from tautolog.core.records.batch import HEADER_SIZE, Batch, batches
-from tautolog.core.records.errors import RecordsError
+from tautolog.protocol.records.batch import HEADER_SIZE, Batch, batches
+from tautolog.protocol.records.errors import RecordsError
 from tautolog.sim.disk import SimDisk
 
 PARTITION_LOGS: Final = f"*@*/*{LOG}"

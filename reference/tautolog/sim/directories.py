@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from fnmatch import fnmatchcase
 
-from tautolog.net.directory import LOCK, PID
+from tautolog.net.disk.directory import LOCK, PID
 from tautolog.sim.disk import ROOT, Directory
 from tautolog.sim.inodes import File, Folder
 from tautolog.sim.machine import Machine

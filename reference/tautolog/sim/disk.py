@@ -1,4 +1,4 @@
-"""The disk of a simulated machine: the shipped `tautolog.net.storage.FileStorage` on simulated system calls, with faults.
+"""The disk of a simulated machine: the shipped `tautolog.net.disk.storage.FileStorage` on simulated system calls, with faults.
 
 `SimDisk` passes the calls of the core and of the server to the storage of the current process. The `Chance` argument makes every
 random decision, so the same calls with the same chance leave the same bytes.
@@ -26,12 +26,12 @@ from hashlib import sha256
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from tautolog.core.errors import InvariantBroken
-from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import StorageError
-from tautolog.net import storage as shipped
-from tautolog.net.directory import OWN
-from tautolog.net.reserve import ReservingStorage
-from tautolog.net.unsynced import SYNC_THREADS
+from tautolog.core.runtime.ports import StorageError
+from tautolog.net.disk import storage as shipped
+from tautolog.net.disk.directory import OWN
+from tautolog.net.disk.reserve import ReservingStorage
+from tautolog.net.disk.unsynced import SYNC_THREADS
+from tautolog.protocol.messages._base import Buffer
 from tautolog.sim.disk_faults import ROOT, DiskFault, DiskFaults, path_of
 from tautolog.sim.file_system import FileSystem, Fsync
 from tautolog.sim.inodes import SECTOR, File, Folder, RandomNumbers, bytes_of

@@ -10,7 +10,7 @@ from typing import Final
 
 import attrs
 
-from tautolog.net.storage import final_name
+from tautolog.net.disk.storage import final_name
 from tautolog.sim.inodes import File, Folder
 
 ROOT: Final = Path("/srv/data")

@@ -12,13 +12,13 @@ from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from tautolog.core.broker import Broker
-from tautolog.core.messages import api_keys
-from tautolog.core.node import METADATA_FOLDER, Peer, Request
 from tautolog.core.partition.partition import Partition
 from tautolog.core.quorum.state import NOBODY, ElectionState
-from tautolog.core.situations import Situation
-from tautolog.core.store_calls import Delete, Get, Put, StoreRequest
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.node import METADATA_FOLDER, Peer, Request
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.store_calls import Delete, Get, Put, StoreRequest
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.network import Pipe
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World

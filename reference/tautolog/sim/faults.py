@@ -14,11 +14,11 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import attrs
 
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
-from tautolog.core.node import CONTROLLERS
-from tautolog.core.ports import StorageError
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.records import VoterEndpoint
 from tautolog.core.quorum.voter_changes import add_voter, remove_voter
+from tautolog.core.runtime.node import CONTROLLERS
+from tautolog.core.runtime.ports import StorageError
 from tautolog.sim import damage, directories
 from tautolog.sim.disk import Operation
 from tautolog.sim.disk_faults import DiskFault

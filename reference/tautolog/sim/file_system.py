@@ -1,4 +1,4 @@
-"""The system calls of a simulated machine (`tautolog.net.system.System`), with no more guarantees than POSIX gives.
+"""The system calls of a simulated machine (`tautolog.net.disk.system.System`), with no more guarantees than POSIX gives.
 
 The bytes of a file are durable only after its `fsync`. A name is durable only after the `fsync` of its folder, and a new folder needs
 that of its parent. A failed `fsync` drops the pending writes, as on Linux: readers still see them, and later calls succeed without them.
@@ -18,7 +18,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple, TypeVar
 
 from tautolog.core.errors import InvariantBroken
-from tautolog.core.messages._base import Buffer
+from tautolog.protocol.messages._base import Buffer
 from tautolog.sim.disk_faults import DiskFault, DiskFaults
 from tautolog.sim.inodes import File, Folder, Move, RandomNumbers, power_cut
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from tautolog.core.node import CONTROLLERS
-from tautolog.net.client_limits import ClientLimits
-from tautolog.net.listener import Limits
-from tautolog.net.node import Say
+from tautolog.core.runtime.node import CONTROLLERS
 from tautolog.net.security.login import connections_of
 from tautolog.net.security.policy import Security
-from tautolog.net.server import Endpoint
+from tautolog.net.server.client_limits import ClientLimits
+from tautolog.net.server.listener import Limits
+from tautolog.net.server.node import Say
+from tautolog.net.server.server import Endpoint
 
 
 def as_configured(broker: Any, endpoint: Endpoint, say: Say) -> Endpoint:

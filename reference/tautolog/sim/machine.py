@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from tautolog.core.ports import Instant
+from tautolog.core.runtime.ports import Instant
 from tautolog.sim.choices import Choices
 from tautolog.sim.disk import Directory, SimDisk, Sync
 from tautolog.sim.network import Connection, Network

@@ -1,6 +1,6 @@
 """The object store of the simulated world. All brokers of all clusters share it, and it loses nothing by itself.
 
-It gives the guarantees of `tautolog.core.store_calls` and no more: requests overtake each other, pages are short, and a request that is
+It gives the guarantees of `tautolog.core.runtime.store_calls` and no more: requests overtake each other, pages are short, and a request that is
 on its way arrives even if its sender has died or given up.
 """
 
@@ -11,7 +11,7 @@ from typing import Final
 
 import attrs
 
-from tautolog.core.store_calls import (
+from tautolog.core.runtime.store_calls import (
     Delete,
     Get,
     ListFolders,
@@ -155,7 +155,7 @@ class SimStore(Objects):
 
 
 class SimBackend:
-    """The store as one run of a process sees it (`tautolog.net.store_calls.Backend`)."""
+    """The store as one run of a process sees it (`tautolog.net.server.store_calls.Backend`)."""
 
     def __init__(self, store: SimStore, loop: SimLoop) -> None:
         self._store = store

@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine
 from enum import StrEnum
 from typing import Any
 
-from tautolog.core.ports import Instant
+from tautolog.core.runtime.ports import Instant
 from tautolog.sim.loop import SimLoop
 from tautolog.sim.machine import Machine
 

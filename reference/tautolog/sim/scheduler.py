@@ -11,7 +11,7 @@ from heapq import heappop, heappush
 from typing import Any, Final
 
 from tautolog.core.errors import InvariantBroken
-from tautolog.core.ports import Instant
+from tautolog.core.runtime.ports import Instant
 
 MICROSECOND: Final = 1_000
 MILLISECOND: Final = 1_000_000

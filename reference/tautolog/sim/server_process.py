@@ -1,4 +1,4 @@
-"""A broker's process in the simulated world: the shipped server (`tautolog.net.server`) around a node, on a simulated disk.
+"""A broker's process in the simulated world: the shipped server (`tautolog.net.server.server`) around a node, on a simulated disk.
 
 The server, its storage and its use of the data directory are the real ones. The simulated machine gives them the system calls, the
 clocks, the log and the network. This module also does the work of an init system: it restarts a process that ended because of its
@@ -13,16 +13,25 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from tautolog.core.broker import Broker
-from tautolog.core.node import CONTROLLERS, Address
-from tautolog.core.ports import Storage, StorageError, SyncFailed
 from tautolog.core.quorum.discovery import Discovery, Found
-from tautolog.net import inventory
+from tautolog.core.runtime.node import CONTROLLERS, Address
+from tautolog.core.runtime.ports import Storage, StorageError, SyncFailed
 from tautolog.net.addresses import read_voters, write_voters
-from tautolog.net.directory import LAST_RUN, MARKER, Refused, check_not_empty, claim, joined, kept_data, stopped_cleanly
-from tautolog.net.discovery import search
-from tautolog.net.disk_probe import DiskProbe
-from tautolog.net.node import Fsync, Say
-from tautolog.net.server import DiskTooSlow, Endpoint, Server
+from tautolog.net.disk import inventory
+from tautolog.net.disk.directory import (
+    LAST_RUN,
+    MARKER,
+    Refused,
+    check_not_empty,
+    claim,
+    joined,
+    kept_data,
+    stopped_cleanly,
+)
+from tautolog.net.disk.disk_probe import DiskProbe
+from tautolog.net.server.discovery import search
+from tautolog.net.server.node import Fsync, Say
+from tautolog.net.server.server import DiskTooSlow, Endpoint, Server
 from tautolog.sim.disk import ROOT, SimDisk
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.inodes import File

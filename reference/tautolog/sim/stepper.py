@@ -1,4 +1,4 @@
-"""Drives one node without a server. Effects wait for syncs by the rule of the server (`tautolog.net.durability`).
+"""Drives one node without a server. Effects wait for syncs by the rule of the server (`tautolog.net.server.durability`).
 
 A server also syncs writes that no effect waits for. The stepper does not, so that a power cut shows each missing wait.
 Here a sync takes no time. A subclass can let time pass, and deliver the effects.
@@ -11,10 +11,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from tautolog.core.node import Effect, Synced
-from tautolog.core.ports import Instant
-from tautolog.core.timers import Action
-from tautolog.net.durability import Durability, RunningSync, Series, SyncedStorage
+from tautolog.core.runtime.node import Effect, Synced
+from tautolog.core.runtime.ports import Instant
+from tautolog.core.runtime.timers import Action
+from tautolog.net.server.durability import Durability, RunningSync, Series, SyncedStorage
 
 
 class Stepper:

@@ -9,7 +9,7 @@ from tautolog.core.errors import InvariantBroken
 from tautolog.sim.guarantees import Guarantee
 
 STEPS: Final = ("start", "receive", "wake", "durable", "answered", "store_answered", "disconnected", "leave", "stop")
-"""The methods of a node that are its steps (`tautolog.net.node.ServedNode`)."""
+"""The methods of a node that are its steps (`tautolog.net.server.node.ServedNode`)."""
 
 
 class BrokenInvariant(InvariantBroken):

@@ -1,6 +1,6 @@
 """Lets the long work of a broker take simulated time.
 
-The core counts this work in units of about a microsecond (`tautolog.core.slices`). While a broker does it, requests and timers wait. The
+The core counts this work in units of about a microsecond (`tautolog.core.runtime.slices`). While a broker does it, requests and timers wait. The
 time comes from the count and not from a clock, so it is the same on every machine.
 """
 
@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from tautolog.core.broker import Broker
-from tautolog.core.slices import Job, Slices, Work
+from tautolog.core.runtime.slices import Job, Slices, Work
 from tautolog.sim.loop import SimLoop
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World

@@ -15,9 +15,9 @@ import warnings
 from collections.abc import Callable, Coroutine
 from typing import Any, Self
 
-from tautolog.core.node import CONTROLLERS
+from tautolog.core.runtime.node import CONTROLLERS
 from tautolog.core.services import CLIENTS
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Choices
 from tautolog.sim.clients.logins import Login
 from tautolog.sim.clients.process import ClientProcess

@@ -11,9 +11,9 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final, Self
 
-from tautolog.core.topic_partition import TopicPartition
 from tautolog.history.clients import History
 from tautolog.local.supervised import Supervised
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.testing import recording
 from tautolog.testing.last_read import Record, read_all
 

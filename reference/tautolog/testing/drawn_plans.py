@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from tautolog.campaign.faults import draw_fault, kinds_of
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES, Profile
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import DrawnStream
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan

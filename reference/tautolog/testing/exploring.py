@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import attrs
 
+from tautolog.protocol.codec import compile_all
 from tautolog.sim import plan as plans
 from tautolog.sim.choices import Seeded
 from tautolog.sim.cluster import Cluster
@@ -22,7 +23,6 @@ from tautolog.sim.world import World
 from tautolog.testing import recording
 from tautolog.testing.forks import RunDied, run_all
 from tautolog.testing.run import Result, Settings, Test, run
-from tautolog.wire.codec import compile_all
 
 FOLDER: Final = ".tautolog"
 

@@ -16,6 +16,7 @@ import attrs
 
 from tautolog.core.broker import Broker
 from tautolog.drawing.watching import Watch
+from tautolog.protocol.codec import compiled
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import FAULTS, Fault
 from tautolog.sim.process import NodeFailed, Process
@@ -26,7 +27,6 @@ from tautolog.sim.scheduler import SECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 from tautolog.testing.world import TEST, SimulatedWorld
-from tautolog.wire.codec import compiled
 
 _pins: list[AbstractContextManager[None]] = []
 """Keeps clocks and random numbers pinned until this process ends."""

@@ -8,12 +8,12 @@ from collections.abc import Callable, Iterable, Mapping
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
+from tautolog.common.extras import how_to_install
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import REPLICATION_FACTORS, BrokerConfig
-from tautolog.core.records.record import batch_records
-from tautolog.core.topic_partition import TopicPartition
-from tautolog.extras import how_to_install
 from tautolog.history.clients import History, Received
+from tautolog.protocol.records.record import batch_records
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.cluster import Cluster
 from tautolog.sim.process import State

@@ -5,14 +5,14 @@ Applications import this package. `docs/how-to/write-a-worker.md` shows how to u
 
 import logging
 
-from tautolog.extras import how_to_install
+from tautolog.common.extras import how_to_install
 
 try:
     import aiokafka as _aiokafka  # noqa: F401  # only for a clear error message
 except ImportError:
     raise ImportError(f"tautolog.worker needs aiokafka: {how_to_install('worker')}") from None
 
-from tautolog.text import escape_record
+from tautolog.common.text import escape_record
 from tautolog.worker.errors import Reject, Retry, SendError, UsageError, WorkerError
 from tautolog.worker.message import Message
 from tautolog.worker.schema_registry import SchemaRegistry

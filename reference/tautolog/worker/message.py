@@ -9,10 +9,10 @@ from contextvars import ContextVar
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
-from tautolog.worker import tracing
-from tautolog.worker.encoding import encode
 from tautolog.worker.errors import Reject
+from tautolog.worker.monitoring import tracing
 from tautolog.worker.store.base import REVOKED, DeadLetter, Revocable, StoreError
+from tautolog.worker.values.encoding import encode
 
 if TYPE_CHECKING:
     import typing_extensions

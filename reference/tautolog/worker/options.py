@@ -7,8 +7,8 @@ from typing import Any, Literal
 
 import attrs
 
-from tautolog.worker.sending import Outgoing
-from tautolog.worker.steps import Step
+from tautolog.worker.handling.steps import Step
+from tautolog.worker.sending.sending import Outgoing
 from tautolog.worker.subscription import Subscription
 
 Guarantee = Literal["at-least-once", "lease", "inbox", "transactional"]

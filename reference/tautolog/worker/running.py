@@ -17,29 +17,32 @@ import attrs
 from aiokafka import AIOKafkaProducer
 from aiokafka.errors import KafkaError
 
-from tautolog import values
-from tautolog.core.errors import ErrorCode
+from tautolog.common import values
 from tautolog.history.file import HistoryFile
 from tautolog.history.operations import Operations
-from tautolog.worker import kafka, pool, settings, topics
-from tautolog.worker.chain import composed
-from tautolog.worker.cluster import Cluster
-from tautolog.worker.counters import Counters
-from tautolog.worker.creation import Wanted, provide
-from tautolog.worker.decoding import decoding
+from tautolog.protocol.errors import ErrorCode
+from tautolog.worker import settings
+from tautolog.worker.connections import kafka
+from tautolog.worker.connections.cluster import Cluster
+from tautolog.worker.connections.creation import Wanted, provide
+from tautolog.worker.connections.refusals import AnswerError, RefusedError, ThrottledError, describe, topic_error
 from tautolog.worker.delay import topics as delay_topics
-from tautolog.worker.delivering import Sender
 from tautolog.worker.errors import CutOff, UsageError, WorkerError
-from tautolog.worker.lifespan import Stopped
-from tautolog.worker.membership import Membership
-from tautolog.worker.metrics import serving
+from tautolog.worker.group import topics
+from tautolog.worker.group.membership import Membership
+from tautolog.worker.handling import pool
+from tautolog.worker.handling.chain import composed
+from tautolog.worker.handling.lifespan import Stopped
+from tautolog.worker.handling.threads import HandlerThreads
+from tautolog.worker.monitoring.counters import Counters
+from tautolog.worker.monitoring.metrics import serving
+from tautolog.worker.monitoring.status import name_of
 from tautolog.worker.options import Options
-from tautolog.worker.refusals import AnswerError, RefusedError, ThrottledError, describe, topic_error
-from tautolog.worker.relay import Relay
 from tautolog.worker.routes.targets import shape_of
-from tautolog.worker.status import name_of
+from tautolog.worker.sending.delivering import Sender
+from tautolog.worker.sending.relay import Relay
 from tautolog.worker.store import Store, StoreError, StoreUnavailable, open_store, without_login
-from tautolog.worker.threads import HandlerThreads
+from tautolog.worker.values.decoding import decoding
 
 log = logging.getLogger("tautolog.worker")
 

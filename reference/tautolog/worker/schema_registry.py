@@ -9,7 +9,7 @@ from tautolog.client.errors import InvalidInput
 from tautolog.client.schemas.decoder import Decoded, Decoder, NotLoaded
 from tautolog.client.schemas.registry import PAUSE_SECONDS, Registry, RegistryFailed, Undecodable
 from tautolog.worker.errors import Reject, Retry, UsageError
-from tautolog.worker.threads import HandlerThreads
+from tautolog.worker.handling.threads import HandlerThreads
 
 if TYPE_CHECKING:
     from tautolog.worker.message import Headers

@@ -13,7 +13,7 @@ from typing import Any
 
 from aiokafka import AIOKafkaConsumer
 
-from tautolog.worker import kafka
+from tautolog.worker.connections import kafka
 from tautolog.worker.errors import UsageError
 from tautolog.worker.options import Options
 

@@ -10,11 +10,11 @@ from typing import Any
 import attrs
 
 from tautolog.worker.errors import UsageError
-from tautolog.worker.hints import signature
+from tautolog.worker.handling.retries import RetryPolicy
+from tautolog.worker.handling.steps import Step
 from tautolog.worker.message import Message
-from tautolog.worker.retries import RetryPolicy
 from tautolog.worker.schema_registry import SchemaRegistry
-from tautolog.worker.steps import Step
+from tautolog.worker.values.hints import signature
 
 Handler = Callable[[Any], Awaitable[None] | None]
 

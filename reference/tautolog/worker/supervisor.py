@@ -18,9 +18,9 @@ from collections.abc import Callable, Sequence
 from tautolog.client.scaling import Policy, ServiceRate, hot_partitions
 from tautolog.worker.errors import UsageError
 from tautolog.worker.load import measure
-from tautolog.worker.metrics import serving
+from tautolog.worker.monitoring.metrics import serving
+from tautolog.worker.monitoring.status import name_of
 from tautolog.worker.running import check, open_worker_store
-from tautolog.worker.status import name_of
 from tautolog.worker.store import Store, StoreError, WorkerStatus
 from tautolog.worker.worker import Worker, options_of
 

@@ -10,7 +10,7 @@ from typing import Self
 
 from tautolog.worker.errors import UsageError
 from tautolog.worker.message import Message
-from tautolog.worker.sending import GivenHeaders, record_of
+from tautolog.worker.sending.sending import GivenHeaders, record_of
 from tautolog.worker.without_kafka import Letter, WithoutKafka
 from tautolog.worker.worker import Worker
 

@@ -12,29 +12,30 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 import attrs
 from aiokafka import TopicPartition
 
-from tautolog.worker import running, times
-from tautolog.worker.assigned import Assigned, Job
-from tautolog.worker.calls import Failed
-from tautolog.worker.chain import composed
-from tautolog.worker.counters import Counters
-from tautolog.worker.dead_letters import PREFIX, DeadLetters, reason
+from tautolog.worker import running
 from tautolog.worker.errors import UsageError, WorkerError
-from tautolog.worker.ids import Ids
-from tautolog.worker.leases import Leases
+from tautolog.worker.group.assigned import Assigned, Job
+from tautolog.worker.group.leases import Leases
+from tautolog.worker.handling import times
+from tautolog.worker.handling.calls import Failed
+from tautolog.worker.handling.chain import composed
+from tautolog.worker.handling.dead_letters import PREFIX, DeadLetters, reason
+from tautolog.worker.handling.ids import Ids
+from tautolog.worker.handling.processing import Processor
+from tautolog.worker.handling.runners import Runners
+from tautolog.worker.handling.steps import NotNow, Proceed
+from tautolog.worker.handling.threads import HandlerThreads
 from tautolog.worker.message import NULL, Message, Record
+from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.options import Options
-from tautolog.worker.processing import Processor
-from tautolog.worker.runners import Runners
-from tautolog.worker.sending import Outgoing
-from tautolog.worker.steps import NotNow, Proceed
+from tautolog.worker.sending.sending import Outgoing
 from tautolog.worker.store import Known, Partition
 from tautolog.worker.store.outbox import StoredOutbox, headers_of
 from tautolog.worker.store.retrying import RetryingStore
-from tautolog.worker.threads import HandlerThreads
 from tautolog.worker.worker import Worker, options_of
 
 if TYPE_CHECKING:
-    from tautolog.worker.delivering import Sender
+    from tautolog.worker.sending.delivering import Sender
 
 Kind = TypeVar("Kind", bound=Message)
 MOST_RUNS = 1000

@@ -15,18 +15,19 @@ from typing import Any, TypeVar, get_args
 
 import attrs
 
-from tautolog.worker import own_transactions, running
+from tautolog.worker import running
 from tautolog.worker.errors import UsageError
-from tautolog.worker.hints import local_types
+from tautolog.worker.handling.retries import RetryPolicy
+from tautolog.worker.handling.steps import Step
 from tautolog.worker.message import Message
 from tautolog.worker.options import Guarantee, Options
-from tautolog.worker.retries import RetryPolicy
 from tautolog.worker.schema_registry import SchemaRegistry
-from tautolog.worker.sending import GivenHeaders, Outgoing, Sent, record_of
+from tautolog.worker.sending import own_transactions
+from tautolog.worker.sending.sending import GivenHeaders, Outgoing, Sent, record_of
 from tautolog.worker.settings import DEFAULTS
-from tautolog.worker.steps import Step
 from tautolog.worker.stopping import Stopping
 from tautolog.worker.subscription import Handler, Subscription, check_lifespan, check_middleware
+from tautolog.worker.values.hints import local_types
 
 log = logging.getLogger("tautolog.worker")
 

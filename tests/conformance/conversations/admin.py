@@ -6,27 +6,27 @@ from typing import Any
 
 from conformance.conversations import consumer_groups, share_groups, share_records
 from conformance.talk import Talk, conversation
-from tautolog.core.messages import describe_share_group_offsets as share_offsets
-from tautolog.core.messages.alter_share_group_offsets import AlterShareGroupOffsetsRequest
-from tautolog.core.messages.api_versions import ApiVersionsRequest
-from tautolog.core.messages.create_partitions import (
+from tautolog.protocol.messages import describe_share_group_offsets as share_offsets
+from tautolog.protocol.messages.alter_share_group_offsets import AlterShareGroupOffsetsRequest
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest
+from tautolog.protocol.messages.create_partitions import (
     CreatePartitionsAssignment,
     CreatePartitionsRequest,
     CreatePartitionsTopic,
 )
-from tautolog.core.messages.create_topics import (
+from tautolog.protocol.messages.create_topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
     CreatableTopicConfig,
     CreateTopicsRequest,
 )
-from tautolog.core.messages.delete_share_group_offsets import DeleteShareGroupOffsetsRequest
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tautolog.core.messages.streams_group_describe import StreamsGroupDescribeRequest
-from tautolog.core.messages.unregister_controller import UnregisterControllerRequest
-from tautolog.core.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
+from tautolog.protocol.messages.delete_share_group_offsets import DeleteShareGroupOffsetsRequest
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.messages.streams_group_describe import StreamsGroupDescribeRequest
+from tautolog.protocol.messages.unregister_controller import UnregisterControllerRequest
+from tautolog.protocol.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
 
 
 def create(talk: Talk, *topics: CreatableTopic, version: int = 7, validate: bool = False) -> Any:

@@ -7,25 +7,25 @@ from typing import Any
 from conformance.batches import batch
 from conformance.cluster import NUMBERS, ClusterTalk
 from conformance.talk import cluster_conversation
-from tautolog.core.messages import alter_partition_reassignments as alter
-from tautolog.core.messages import list_partition_reassignments as listing
-from tautolog.core.messages import offset_commit, offset_fetch
-from tautolog.core.messages import offset_for_leader_epoch as epochs
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from tautolog.core.messages.describe_cluster import DescribeClusterRequest
-from tautolog.core.messages.describe_quorum import (
+from tautolog.protocol.messages import alter_partition_reassignments as alter
+from tautolog.protocol.messages import list_partition_reassignments as listing
+from tautolog.protocol.messages import offset_commit, offset_fetch
+from tautolog.protocol.messages import offset_for_leader_epoch as epochs
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from tautolog.protocol.messages.describe_cluster import DescribeClusterRequest
+from tautolog.protocol.messages.describe_quorum import (
     DescribeQuorumRequest,
     DescribeQuorumRequestPartitionData,
     DescribeQuorumRequestTopicData,
 )
-from tautolog.core.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
-from tautolog.core.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 
 PREFERRED, UNCLEAN = 0, 1
 

@@ -8,10 +8,10 @@ from conformance.batches import batch
 from conformance.conversations.consuming import fetch, part
 from conformance.conversations.producing import produce
 from conformance.talk import Talk, conversation
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.records.batch import parse
-from tautolog.core.records.codecs import Codec, packed
-from tautolog.core.records.record import Record, build
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.codecs import Codec, packed
+from tautolog.protocol.records.record import Record, build
 
 
 @conversation

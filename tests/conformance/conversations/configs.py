@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from conformance.talk import Talk, conversation
-from tautolog.core.messages import alter_configs, incremental_alter_configs
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.list_config_resources import ListConfigResourcesRequest
+from tautolog.protocol.messages import alter_configs, incremental_alter_configs
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.list_config_resources import ListConfigResourcesRequest
 
 TOPIC, BROKER, LOGGER, GROUP = 2, 4, 8, 32
 GIVEN = {

@@ -9,16 +9,20 @@ from conformance.conversations.configs import GROUP, change
 from conformance.conversations.groups import ready
 from conformance.conversations.offsets import commit, fetch
 from conformance.talk import Talk, conversation
-from tautolog.core.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-from tautolog.core.messages.consumer_group_heartbeat import (
+from tautolog.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from tautolog.protocol.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatRequestTopicPartitions,
 )
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
-from tautolog.core.messages.list_groups import ListGroupsRequest
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.messages.list_groups import ListGroupsRequest
+from tautolog.protocol.messages.offset_fetch import (
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchRequestTopics,
+)
 
 A, B, C = (letter * 22 for letter in "ABC")
 """Member ids. Since version 1 of the heartbeat, the client chooses them."""

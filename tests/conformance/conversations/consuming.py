@@ -7,9 +7,9 @@ from typing import Any
 from conformance.batches import batch
 from conformance.conversations.producing import produce
 from conformance.talk import Talk, conversation
-from tautolog.core.messages import offset_for_leader_epoch as epochs
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages import offset_for_leader_epoch as epochs
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 
 
 def part(offset: int, *, index: int = 0, size: int = 1 << 20, epoch: int = -1, fetched: int = -1) -> FetchPartition:
@@ -221,7 +221,7 @@ def fetch_read_committed(talk: Talk) -> None:
 @conversation
 def fetch_after_deletion_of_records(talk: Talk) -> None:
     """An offset below the log start offset is out of range. The answer has the log start offset."""
-    from tautolog.core.messages import delete_records
+    from tautolog.protocol.messages import delete_records
 
     topic = talk.topic()
     fill(talk, topic)

@@ -11,37 +11,37 @@ from conformance.conversations import groups as classic
 from conformance.conversations.transactions import TRANSACTIONAL
 from conformance.held_talk import HeldTalk
 from support.streams_members import StreamsMember
-from tautolog.core.messages import alter_share_group_offsets as starting
-from tautolog.core.messages import delete_records, describe_producers, offset_commit, offset_delete, offset_fetch
-from tautolog.core.messages import delete_share_group_offsets as forgetting
-from tautolog.core.messages import describe_share_group_offsets as showing
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages import offset_for_leader_epoch as epochs
-from tautolog.core.messages import share_acknowledge as acknowledging
-from tautolog.core.messages import share_fetch as sharing
-from tautolog.core.messages import txn_offset_commit as committing
-from tautolog.core.messages._base import ZERO_UUID, Message
-from tautolog.core.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
-from tautolog.core.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
-from tautolog.core.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
-from tautolog.core.messages.describe_transactions import DescribeTransactionsRequest
-from tautolog.core.messages.end_txn import EndTxnRequest
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
-from tautolog.core.messages.list_groups import ListGroupsRequest
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.list_transactions import ListTransactionsRequest
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.messages.share_group_describe import ShareGroupDescribeRequest
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
-from tautolog.core.messages.streams_group_describe import StreamsGroupDescribeRequest
-from tautolog.core.messages.streams_group_heartbeat import Subtopology, Topology
+from tautolog.protocol.messages import alter_share_group_offsets as starting
+from tautolog.protocol.messages import delete_records, describe_producers, offset_commit, offset_delete, offset_fetch
+from tautolog.protocol.messages import delete_share_group_offsets as forgetting
+from tautolog.protocol.messages import describe_share_group_offsets as showing
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages import offset_for_leader_epoch as epochs
+from tautolog.protocol.messages import share_acknowledge as acknowledging
+from tautolog.protocol.messages import share_fetch as sharing
+from tautolog.protocol.messages import txn_offset_commit as committing
+from tautolog.protocol.messages._base import ZERO_UUID, Message
+from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
+from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
+from tautolog.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.messages.describe_transactions import DescribeTransactionsRequest
+from tautolog.protocol.messages.end_txn import EndTxnRequest
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from tautolog.protocol.messages.list_groups import ListGroupsRequest
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.list_transactions import ListTransactionsRequest
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages.share_group_describe import ShareGroupDescribeRequest
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from tautolog.protocol.messages.streams_group_describe import StreamsGroupDescribeRequest
+from tautolog.protocol.messages.streams_group_heartbeat import Subtopology, Topology
 
 LONG_MS = 900_000
 """No session and no transaction ends by itself."""

@@ -6,14 +6,14 @@ from typing import Any
 
 from conformance.talk import Talk, conversation
 from tautolog.core.groups.classic.subscription import write_assignment
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
-from tautolog.core.messages.list_groups import ListGroupsRequest
-from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from tautolog.protocol.messages.list_groups import ListGroupsRequest
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from tautolog.sim.clients.protocol import Subscription, write_subscription
 
 SESSION = 20000

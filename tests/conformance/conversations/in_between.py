@@ -20,18 +20,18 @@ from conformance.conversations.every_request import (
     fetch_offset,
 )
 from conformance.held_talk import INTERNAL, HeldTalk
-from tautolog.core.messages import alter_partition_reassignments as moving
-from tautolog.core.messages import create_partitions as growing
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest
-from tautolog.core.messages.describe_transactions import DescribeTransactionsRequest
-from tautolog.core.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from tautolog.protocol.messages import alter_partition_reassignments as moving
+from tautolog.protocol.messages import create_partitions as growing
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
+from tautolog.protocol.messages.describe_transactions import DescribeTransactionsRequest
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 HELD_CONVERSATIONS: dict[str, Callable[[HeldTalk], None]] = {}
 VERSIONS = (1, 2)

@@ -7,20 +7,20 @@ import struct
 from conformance.conversations.groups import ready
 from conformance.talk import Talk, conversation
 from tautolog.core import api
-from tautolog.core.messages.alter_replica_log_dirs import (
+from tautolog.protocol.messages.alter_replica_log_dirs import (
     AlterReplicaLogDir,
     AlterReplicaLogDirsRequest,
     AlterReplicaLogDirTopic,
 )
-from tautolog.core.messages.api_versions import ApiVersionsRequest
-from tautolog.core.messages.describe_cluster import DescribeClusterRequest
-from tautolog.core.messages.describe_log_dirs import DescribableLogDirTopic, DescribeLogDirsRequest
-from tautolog.core.messages.describe_topic_partitions import (
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest
+from tautolog.protocol.messages.describe_cluster import DescribeClusterRequest
+from tautolog.protocol.messages.describe_log_dirs import DescribableLogDirTopic, DescribeLogDirsRequest
+from tautolog.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsRequestCursor,
     TopicRequest,
 )
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 
 def ask(talk: Talk, *names: str, version: int = 9, create: bool = False) -> None:

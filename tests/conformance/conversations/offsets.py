@@ -6,19 +6,19 @@ from typing import Any
 
 from conformance.conversations.groups import join_request, joined, leave, ready, stable, sync_request
 from conformance.talk import Talk, conversation
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.messages.offset_commit import (
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.messages.offset_delete import (
+from tautolog.protocol.messages.offset_delete import (
     OffsetDeleteRequest,
     OffsetDeleteRequestPartition,
     OffsetDeleteRequestTopic,
 )
-from tautolog.core.messages.offset_fetch import (
+from tautolog.protocol.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
     OffsetFetchRequestTopic,

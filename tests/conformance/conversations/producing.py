@@ -8,8 +8,8 @@ from typing import Any
 
 from conformance.batches import batch
 from conformance.talk import Talk, conversation
-from tautolog.core.messages import delete_records, describe_producers, init_producer_id
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages import delete_records, describe_producers, init_producer_id
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 
 
 def produce(

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from conformance.conversations.producing import batch
 from conformance.talk import Talk, conversation
-from tautolog.core.messages.alter_client_quotas import (
+from tautolog.protocol.messages.alter_client_quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasRequestEntityData,
     AlterClientQuotasRequestEntryData,
     OpData,
 )
-from tautolog.core.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 
 EXACT, DEFAULT, ANY = 0, 1, 2
 PRODUCED, CONSUMED = "producer_byte_rate", "consumer_byte_rate"

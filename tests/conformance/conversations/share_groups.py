@@ -9,19 +9,19 @@ from conformance.conversations import groups as classic
 from conformance.conversations.configs import GROUP, change
 from conformance.conversations.offsets import commit, fetch
 from conformance.talk import Talk, conversation
-from tautolog.core.messages import alter_share_group_offsets as alter
-from tautolog.core.messages import describe_share_group_offsets as offsets
-from tautolog.core.messages import offset_delete
-from tautolog.core.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.delete_share_group_offsets import (
+from tautolog.protocol.messages import alter_share_group_offsets as alter
+from tautolog.protocol.messages import describe_share_group_offsets as offsets
+from tautolog.protocol.messages import offset_delete
+from tautolog.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.delete_share_group_offsets import (
     DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsRequestTopic,
 )
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.list_groups import ListGroupsRequest
-from tautolog.core.messages.share_group_describe import ShareGroupDescribeRequest
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.list_groups import ListGroupsRequest
+from tautolog.protocol.messages.share_group_describe import ShareGroupDescribeRequest
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 
 A, B = "A" * 22, "B" * 22
 """Member ids. The client chooses them."""

@@ -12,17 +12,17 @@ from conformance.conversations.configs import GROUP, change
 from conformance.conversations.producing import produce
 from conformance.conversations.transactions import Producer
 from conformance.talk import Talk, conversation
-from tautolog.core.messages import delete_share_group_state as deleting
-from tautolog.core.messages import initialize_share_group_state as initializing
-from tautolog.core.messages import read_share_group_state as reading
-from tautolog.core.messages import read_share_group_state_summary as summing
-from tautolog.core.messages import share_acknowledge as acknowledging
-from tautolog.core.messages import share_fetch as fetching
-from tautolog.core.messages import write_share_group_state as writing
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.records.record import Record, build, records
+from tautolog.protocol.messages import delete_share_group_state as deleting
+from tautolog.protocol.messages import initialize_share_group_state as initializing
+from tautolog.protocol.messages import read_share_group_state as reading
+from tautolog.protocol.messages import read_share_group_state_summary as summing
+from tautolog.protocol.messages import share_acknowledge as acknowledging
+from tautolog.protocol.messages import share_fetch as fetching
+from tautolog.protocol.messages import write_share_group_state as writing
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.records.record import Record, build, records
 
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
 Batch = tuple[int, int, list[int]]

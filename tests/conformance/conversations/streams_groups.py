@@ -10,14 +10,14 @@ from conformance.conversations.configs import GROUP, TOPIC, change
 from conformance.conversations.offsets import commit, fetch
 from conformance.talk import Talk, conversation
 from support.streams_members import StreamsMember, word_count
-from tautolog.core.messages import offset_delete
-from tautolog.core.messages import streams_group_topology_description_update as update
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
-from tautolog.core.messages.list_groups import ListGroupsRequest
-from tautolog.core.messages.streams_group_describe import StreamsGroupDescribeRequest
-from tautolog.core.messages.streams_group_heartbeat import (
+from tautolog.protocol.messages import offset_delete
+from tautolog.protocol.messages import streams_group_topology_description_update as update
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.messages.list_groups import ListGroupsRequest
+from tautolog.protocol.messages.streams_group_describe import StreamsGroupDescribeRequest
+from tautolog.protocol.messages.streams_group_heartbeat import (
     CopartitionGroup,
     KeyValue,
     StreamsGroupHeartbeatRequestEndpoint,

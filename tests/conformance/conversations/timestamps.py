@@ -8,7 +8,7 @@ from typing import Any
 from conformance.batches import NOW, batch
 from conformance.conversations.producing import produce
 from conformance.talk import Talk, conversation
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 
 
 def lookup(

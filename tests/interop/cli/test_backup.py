@@ -14,7 +14,7 @@ from support.raw_client import PRODUCE, RawClient, produce_request
 from support.served import TIMEOUT_S
 from tautolog.client import backup_file, positions, sending
 from tautolog.client.errors import InvalidInput
-from tautolog.core.records.record import build, records
+from tautolog.protocol.records.record import build, records
 
 RECORDS = [
     {"key": b"k", "value": "ä\n\u2028".encode(), "headers": [("a", b"1"), ("a", b"\xff"), ("null", None), ("", b"")]},

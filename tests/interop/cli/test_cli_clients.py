@@ -16,9 +16,9 @@ from support.raw_client import RawClient
 from support.served import TIMEOUT_S, wait_for
 from support.streams_members import StreamsMember, word_count
 from tautolog.cli.main import tautolog
-from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 
 SECOND_2000 = 946_684_800_000
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from support.command import command
-from tautolog.cli.work_launch import _configure
+from tautolog.cli.workers.work_launch import _configure
 from tautolog.client import configs
 from tautolog.client.errors import InvalidInput
 from tautolog.worker import Worker, settings

@@ -19,7 +19,7 @@ next(results)
 """
 CHECK = """
 from types import SimpleNamespace
-from tautolog.cli.check import _workers
+from tautolog.cli.testing.check import _workers
 pool = _workers(2, SimpleNamespace(limit_mb={limit}))
 pool.submit(abs, 0).result()
 pool.submit(time.sleep, 60)
@@ -46,7 +46,7 @@ def test_workers_end_when_their_parent_is_killed(command):
 def test_workers_ignore_ctrl_c_only_if_their_parent_does(parent, worker):
     program = f"""
 import signal
-from tautolog.processes import process_pool
+from tautolog.common.processes import process_pool
 signal.signal(signal.SIGINT, signal.{parent})
 with process_pool(1) as pool:
     print(pool.submit(signal.getsignal, signal.SIGINT).result().name)
@@ -59,7 +59,7 @@ with process_pool(1) as pool:
 def test_pool_with_cancelled_tasks_ends_quietly_when_its_worker_dies():
     program = """
 import os, signal, time
-from tautolog.processes import process_pool
+from tautolog.common.processes import process_pool
 with process_pool(1) as pool:
     worker = pool.submit(os.getpid).result()
     futures = [pool.submit(time.sleep, 60) for _ in range(9)]

@@ -8,7 +8,7 @@ import pytest
 
 from support import s3_server
 from tautolog.cli.main import COMMANDS
-from tautolog.extras import EXTRAS
+from tautolog.common.extras import EXTRAS
 from tautolog.local.ports import free_port
 
 HIDDEN = [*EXTRAS, "crc32c", "cryptography", "dask", "lz4", "snappy", "uvloop", "zstandard", "confluent_kafka"]

@@ -7,11 +7,11 @@ import pytest
 from kafka import KafkaAdminClient
 
 from support.command import command
-from tautolog.core.ports import StorageError
+from tautolog.core.runtime.ports import StorageError
 from tautolog.history.file import HistoryFile
 from tautolog.local.chaos import Chaos
 from tautolog.local.load import run as load
-from tautolog.net.server import explain
+from tautolog.net.server.server import explain
 
 SMALL = ("--seconds", 1, "--rate", 100, "--partitions", 2, "--consumers", 1)
 

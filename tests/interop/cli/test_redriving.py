@@ -14,12 +14,12 @@ from support.raw_client import PRODUCE, RawClient, produce_request
 from support.served import wait_for
 from tautolog.cli.main import tautolog
 from tautolog.client import redriving
-from tautolog.core.messages import delete_records, incremental_alter_configs
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
-from tautolog.core.records.batch import parse
-from tautolog.core.records.codecs import Codec, packed
-from tautolog.core.records.record import Record, build, records
+from tautolog.protocol.messages import delete_records, incremental_alter_configs
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.codecs import Codec, packed
+from tautolog.protocol.records.record import Record, build, records
 
 TRACE = ("trace", b"t")
 

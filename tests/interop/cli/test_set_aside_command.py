@@ -7,11 +7,11 @@ import pytest
 
 from support.command import command
 from tautolog.core.log import aside
-from tautolog.core.records.batch import assign, parse
-from tautolog.core.records.control import ControlType, EndMarker, build_end_marker
-from tautolog.core.records.record import build
 from tautolog.local.served import Served
-from tautolog.net.storage import FileStorage
+from tautolog.net.disk.storage import FileStorage
+from tautolog.protocol.records.batch import assign, parse
+from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker
+from tautolog.protocol.records.record import build
 
 pytestmark = pytest.mark.slow
 

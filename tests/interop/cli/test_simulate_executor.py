@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from tautolog.cli.errors import Usage
-from tautolog.cli.simulate import simulate
+from tautolog.cli.evidence.simulate import simulate
 
 
 def run(*arguments):

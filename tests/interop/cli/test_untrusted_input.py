@@ -10,10 +10,10 @@ from click.testing import CliRunner
 from support.observed import commit, write
 from support.raw_client import PRODUCE, RawClient, produce_request
 from tautolog.cli.main import tautolog
-from tautolog.core.records import codecs
-from tautolog.core.records.batch import parse
-from tautolog.core.records.crc32c import crc32c
-from tautolog.core.records.record import Record, build
+from tautolog.protocol.records import codecs
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.crc32c import crc32c
+from tautolog.protocol.records.record import Record, build
 
 NAME = "a\x1b[2J\nforged\t\r\x7f\x9b\u2028\u202e[/b][link=x]:smile:"
 SHOWN = r"a\x1b[2J\nforged\t\r\x7f\x9b\u2028\u202e[/b][link=x]:smile:"

@@ -16,7 +16,7 @@ from tautolog.cli.main import tautolog
 from tautolog.client.errors import InvalidInput
 from tautolog.client.schemas.decoder import Decoder
 from tautolog.client.schemas.registry import Registry, RegistryFailed, Undecodable, UnknownSchema
-from tautolog.core.records.record import Record
+from tautolog.protocol.records.record import Record
 
 
 @pytest.fixture(scope="module")
@@ -342,7 +342,7 @@ def test_follow_waits_for_the_registry(registry, consume, monkeypatch):
     registry.answer = (401, b"")
     assert run("--follow").exit_code == 1
     registry.answer = (503, b"")
-    monkeypatch.setattr("tautolog.cli.consume.RETRY_SECONDS", 0)
+    monkeypatch.setattr("tautolog.cli.topics.consume.RETRY_SECONDS", 0)
     monkeypatch.setattr("tautolog.cli.printing.problem", recover)
     result = run("--follow", "-c3")
     assert (result.exit_code, result.stdout) == (0, 'plain\n{"id": 7, "item": "tea"}\nlast\n')

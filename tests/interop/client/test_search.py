@@ -10,7 +10,7 @@ from tautolog.client.cluster import Cluster
 from tautolog.client.link import connect
 from tautolog.client.positions import Position
 from tautolog.client.reading import search
-from tautolog.core.records.record import Record
+from tautolog.protocol.records.record import Record
 
 
 @pytest.fixture(scope="session")

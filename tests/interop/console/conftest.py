@@ -5,7 +5,7 @@ import pytest
 from support.observed import ATTACK, DEAD, commit, console_url, write
 from support.raw_client import RawClient
 from support.schema_registry import mock_registry
-from tautolog.core.records.record import Record
+from tautolog.protocol.records.record import Record
 
 
 @pytest.fixture(scope="session")

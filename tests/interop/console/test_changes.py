@@ -6,12 +6,12 @@ from support.observed import ask, commit, get, write
 from support.raw_client import RawClient
 from tautolog.client.cluster import Cluster
 from tautolog.client.reading.overview import Reader
+from tautolog.common.web import WebServer
 from tautolog.console.access import Access
 from tautolog.console.application import Application
 from tautolog.console.changes import CHANGES
 from tautolog.console.watch import Watch
-from tautolog.core.records.record import Record, records
-from tautolog.web import WebServer
+from tautolog.protocol.records.record import Record, records
 
 
 @pytest.fixture

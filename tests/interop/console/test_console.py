@@ -14,18 +14,18 @@ from rich.console import Console
 from support.observed import ATTACK, DEAD, ask, children, console_url, get, metrics_urls, scrape, write
 from support.raw_client import RawClient
 from support.served import wait_for
-from tautolog.cli import top
 from tautolog.cli.main import tautolog
+from tautolog.cli.operating import top
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
 from tautolog.client.protocol import Api
 from tautolog.client.reading.overview import Reader
+from tautolog.common.web import WebServer
 from tautolog.console.access import Access
 from tautolog.console.application import Application
 from tautolog.console.changes import CHANGES
 from tautolog.console.watch import Watch
-from tautolog.core.records.record import Record, records
-from tautolog.web import WebServer
+from tautolog.protocol.records.record import Record, records
 
 
 def test_top_shows_topics_lag_and_clients(served):

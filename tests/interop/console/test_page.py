@@ -16,8 +16,8 @@ from support.raw_client import RawClient
 from support.schema_registry import ORDER, TEA
 from support.served import wait_for
 from tautolog.cli.main import tautolog
-from tautolog.core.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
-from tautolog.core.records.record import Record
+from tautolog.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
+from tautolog.protocol.records.record import Record
 from tautolog.worker.store import WorkerStatus, open_store
 
 

@@ -6,7 +6,7 @@ from support.observed import ask, write
 from support.raw_client import RawClient
 from support.schema_registry import ORDER, TEA
 from support.served import wait_for
-from tautolog.core.records.record import Record
+from tautolog.protocol.records.record import Record
 
 
 def test_configs_have_their_source_and_no_secret(served, url):

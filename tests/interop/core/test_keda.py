@@ -11,7 +11,7 @@ from kafka import KafkaAdminClient, KafkaProducer, TopicPartition
 from kafka.structs import OffsetAndMetadata
 
 from support.raw_client import RawClient
-from tautolog.wire.codec import decode_response
+from tautolog.protocol.codec import decode_response
 
 METADATA, OFFSET_FETCH, LIST_OFFSETS = 3, 9, 2
 

@@ -13,7 +13,7 @@ from support.served import TIMEOUT_S
 from tautolog.local.brokers import NODE_PORTS
 from tautolog.local.ports import free_port, reserve
 from tautolog.local.served import Served
-from tautolog.net.directory import claim
+from tautolog.net.disk.directory import claim
 
 
 def refused(folder, *arguments):

@@ -16,11 +16,11 @@ import pytest
 
 from support.raw_client import RawClient
 from support.served import TIMEOUT_S, wait_for
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.demo.run import PRODUCER, TOPIC, kill_the_leader, leader, run_with
 from tautolog.local.load.clients import silence_client_log
 from tautolog.local.proxy import Proxy
 from tautolog.local.served import QUICK_GROUPS, Served
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog_checkers import check_history
 from tautolog_checkers.guarantees import DAMAGE
 from tautolog_checkers.history.jsonl import read_jsonl

@@ -11,13 +11,13 @@ import pytest
 from support.command import command
 from support.raw_client import RawClient
 from support.served import TIMEOUT_S, Program, wait_for
-from tautolog.core.messages.alter_user_scram_credentials import (
+from tautolog.local.ports import reserve
+from tautolog.local.served import Served
+from tautolog.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     ScramCredentialUpsertion,
 )
-from tautolog.core.messages.metadata import MetadataRequest
-from tautolog.local.ports import reserve
-from tautolog.local.served import Served
+from tautolog.protocol.messages.metadata import MetadataRequest
 
 pytestmark = pytest.mark.nightly
 

@@ -7,8 +7,8 @@ import pytest
 
 from support.raw_client import FETCH, RawClient, fetch_request
 from support.served import wait_for
-from tautolog.core.messages.fetch import FetchPartition
 from tautolog.local.served import Served
+from tautolog.protocol.messages.fetch import FetchPartition
 
 PARTITIONS = 24
 PAGES = PARTITIONS * 900_000 // 4096

@@ -12,17 +12,17 @@ import trustme
 import uvloop
 
 from support.small_server import API_VERSIONS, ENVELOPE, FETCH, HEARTBEAT, KNOWN, SmallServer, until
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.api_versions import ApiVersionsResponse
-from tautolog.core.messages.envelope import EnvelopeRequest
-from tautolog.core.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
-from tautolog.core.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
-from tautolog.core.node import CONTROLLERS, ITSELF, Answer, Call, FailureKind, Peer
-from tautolog.core.security.scram import LoginError
-from tautolog.net.calls import Calls, Secured
-from tautolog.net.listener import Limits
+from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Answer, Call, FailureKind, Peer
 from tautolog.net.run import listen
-from tautolog.wire.codec import encode_response
+from tautolog.net.server.calls import Calls, Secured
+from tautolog.net.server.listener import Limits
+from tautolog.protocol.codec import encode_response
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.api_versions import ApiVersionsResponse
+from tautolog.protocol.messages.envelope import EnvelopeRequest
+from tautolog.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
+from tautolog.protocol.scram import LoginError
 
 
 @pytest.fixture(params=[asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
@@ -182,7 +182,7 @@ def test_refused_forwarded_request_gets_an_error_and_keeps_the_connection(run):
 
 
 def test_warnings_about_peers_have_a_limit(run, monkeypatch):
-    monkeypatch.setattr("tautolog.net.listener.WARNINGS", (3, 60_000))
+    monkeypatch.setattr("tautolog.net.server.listener.WARNINGS", (3, 60_000))
 
     async def scenario():
         async with SmallServer() as server:
@@ -220,7 +220,7 @@ def test_bug_in_a_codec_ends_only_its_connection_and_is_logged_once(run, monkeyp
     async def scenario():
         async with SmallServer() as server:
             with monkeypatch.context() as patch:
-                patch.setattr(f"tautolog.net.{place}", lambda *_: 1 // 0)
+                patch.setattr(f"tautolog.net.server.{place}", lambda *_: 1 // 0)
                 caller = Caller(server.addresses["PLAINTEXT"])
                 for _ in range(3):
                     assert (await caller.outcome(caller.heartbeat(1))).kind is FailureKind.RESET
@@ -363,8 +363,8 @@ def test_call_effect_of_a_node_is_executed(run):
 
 @pytest.mark.parametrize(("pause_s", "logins", "answers"), [(3600, 2, 0), (0, 4, 7)])
 def test_repeated_refusal_of_a_login_pauses_new_connections(run, monkeypatch, pause_s, logins, answers):
-    monkeypatch.setattr("tautolog.net.calls.REFUSED_PAUSE_S", pause_s)
-    monkeypatch.setattr("tautolog.net.calls.MOST_REFUSALS", 1)
+    monkeypatch.setattr("tautolog.net.server.calls.REFUSED_PAUSE_S", pause_s)
+    monkeypatch.setattr("tautolog.net.server.calls.MOST_REFUSALS", 1)
     security = Mock(tls=None, login=Mock(side_effect=[*[LoginError("wrong password")] * 3, ()]))
     say = Mock()
 
@@ -381,7 +381,7 @@ def test_repeated_refusal_of_a_login_pauses_new_connections(run, monkeypatch, pa
 
 
 def test_peer_that_closes_each_connection_gets_a_pause(run, monkeypatch):
-    monkeypatch.setattr("tautolog.net.calls.REFUSED_PAUSE_S", 3600)
+    monkeypatch.setattr("tautolog.net.server.calls.REFUSED_PAUSE_S", 3600)
 
     async def scenario():
         async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as server:
@@ -400,7 +400,7 @@ def test_answers_of_any_size_arrive_whole_and_keep_their_bytes(run, monkeypatch,
         authority.issue_cert("127.0.0.1").configure_cert(context)
         authority.configure_trust(trusting)
         secured = Secured(lambda: Mock(tls=trusting, login=list), print)
-    monkeypatch.setattr("tautolog.net.calls.TRUSTED_BYTES", 100_000)
+    monkeypatch.setattr("tautolog.net.server.calls.TRUSTED_BYTES", 100_000)
     sent = [random.Random(size).randbytes(size) for size in (10, 65_500, 20, 99_000, 700_000, 30, 250_000)]
 
     async def serve(reader, writer):

@@ -8,12 +8,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from support.small_server import API_VERSIONS, HEARTBEAT, KNOWN
-from tautolog.core.messages.api_versions import ApiVersionsResponse
-from tautolog.core.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
-from tautolog.core.node import Answer, Call, FailureKind
-from tautolog.net.calls import Calls
-from tautolog.wire.codec import decode_request, encode_response
-from tautolog.wire.frames import split
+from tautolog.core.runtime.node import Answer, Call, FailureKind
+from tautolog.net.server.calls import Calls
+from tautolog.protocol.codec import decode_request, encode_response
+from tautolog.protocol.frames import split
+from tautolog.protocol.messages.api_versions import ApiVersionsResponse
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 
 
 class Peer(asyncio.Protocol):

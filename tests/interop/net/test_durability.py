@@ -14,23 +14,23 @@ from support.command import command
 from support.power import survivors
 from support.raw_client import PRODUCE, RawClient, batch, produce_request
 from support.served import wait_for
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.incremental_alter_configs import (
+from tautolog.local.python import TAUTOLOG
+from tautolog.local.served import Served
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.offset_commit import (
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
-from tautolog.core.records.record import build, records
-from tautolog.local.python import TAUTOLOG
-from tautolog.local.served import Served
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
+from tautolog.protocol.records.record import build, records
 
 OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, INIT_PRODUCER_ID = 8, 9, 10, 22
 
@@ -312,7 +312,7 @@ def test_exception_stops_the_broker_with_an_error(tmp_path):
         "from tautolog.cli.main import main\n"
         "main()\n"
     )
-    from tautolog.core.messages.api_versions import ApiVersionsRequest
+    from tautolog.protocol.messages.api_versions import ApiVersionsRequest
 
     with Served(tmp_path / "b", program=(sys.executable, str(program))) as broker:
         with RawClient(broker.address) as client, pytest.raises((EOFError, ConnectionResetError)):

@@ -6,15 +6,15 @@ from types import SimpleNamespace
 import pytest
 
 from support.small_server import FETCH, PRODUCE, SmallServer, until
-from tautolog.core.messages.fetch import FetchRequest
-from tautolog.core.messages.heartbeat import HeartbeatResponse
-from tautolog.core.messages.produce import ProduceRequest
-from tautolog.core.node import METADATA_FOLDER, Durable, Report, Synced
-from tautolog.core.ports import StorageError, SyncFailed
-from tautolog.net import server as server_module
-from tautolog.net.envelopes import _Token
-from tautolog.net.node import Fsync
-from tautolog.net.server import DiskTooSlow
+from tautolog.core.runtime.node import METADATA_FOLDER, Durable, Report, Synced
+from tautolog.core.runtime.ports import StorageError, SyncFailed
+from tautolog.net.server import server as server_module
+from tautolog.net.server.envelopes import _Token
+from tautolog.net.server.node import Fsync
+from tautolog.net.server.server import DiskTooSlow
+from tautolog.protocol.messages.fetch import FetchRequest
+from tautolog.protocol.messages.heartbeat import HeartbeatResponse
+from tautolog.protocol.messages.produce import ProduceRequest
 
 DATA, METADATA = "orders-0/log", f"{METADATA_FOLDER}/log"
 EVERYTHING = ""
@@ -354,8 +354,8 @@ def test_stop_waits_until_answers_are_sent():
 
 def test_stop_has_a_timeout_for_peers_that_do_not_read(monkeypatch):
     async def scenario():
-        monkeypatch.setattr("tautolog.net.listener.LINGER_MS", 2)
-        monkeypatch.setattr("tautolog.net.listener.POLL_MS", 1)
+        monkeypatch.setattr("tautolog.net.server.listener.LINGER_MS", 2)
+        monkeypatch.setattr("tautolog.net.server.listener.POLL_MS", 1)
         async with SmallServer() as server:
             blocked = await server.client()
             blocked.writer.transport.pause_reading()

@@ -108,7 +108,7 @@ def test_incomplete_frames_have_no_effect(broker):
 
 
 def test_too_many_partitions_are_refused(broker):
-    from tautolog.core.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
+    from tautolog.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 
     with RawClient(broker.address) as client:
         assert client.create("huge", 10_001) != 0

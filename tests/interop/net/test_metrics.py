@@ -16,11 +16,11 @@ from support.observed import commit, get, metrics_urls, scrape
 from support.raw_client import FETCH, RawClient, batch, fetch_request
 from support.served import wait_for
 from tautolog.cli.main import tautolog
+from tautolog.common.web import MOST_CONNECTIONS
 from tautolog.experiments.systems.kafka import KafkaClient
 from tautolog.local.served import Served
-from tautolog.net import monitor
-from tautolog.net.meter import MOST_SKIPPED
-from tautolog.web import MOST_CONNECTIONS
+from tautolog.net.monitor import monitor
+from tautolog.net.monitor.meter import MOST_SKIPPED
 
 TOPICS = "kafka_server_brokertopicmetrics_"
 

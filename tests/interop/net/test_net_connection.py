@@ -8,17 +8,17 @@ import pytest
 import uvloop
 
 from support.small_server import API_VERSIONS, FETCH, HEARTBEAT, PRODUCE, SmallServer, until
-from tautolog.core import queues
-from tautolog.core.messages.api_versions import ApiVersionsRequest
-from tautolog.core.messages.fetch import FetchRequest
-from tautolog.core.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
-from tautolog.core.node import Disconnect, Mute
-from tautolog.net import listener as listener_module
-from tautolog.net.answers import MOST_WAITING
-from tautolog.net.connection import SMALL_FETCH, Connection
-from tautolog.net.listener import Limits
-from tautolog.wire.codec import encode_request
+from tautolog.core.runtime import queues
+from tautolog.core.runtime.node import Disconnect, Mute
+from tautolog.net.server import listener as listener_module
+from tautolog.net.server.answers import MOST_WAITING
+from tautolog.net.server.connection import SMALL_FETCH, Connection
+from tautolog.net.server.listener import Limits
+from tautolog.protocol.codec import encode_request
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest
+from tautolog.protocol.messages.fetch import FetchRequest
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 
 
 @pytest.fixture(params=[asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])

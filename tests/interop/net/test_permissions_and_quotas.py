@@ -14,9 +14,9 @@ from support.logins import LoginClient, ports_in
 from support.served import TIMEOUT_S
 from tautolog.cli.main import tautolog
 from tautolog.core.configs.definitions import STANDARD_AUTHORIZER
-from tautolog.core.messages.allocate_producer_ids import AllocateProducerIdsRequest
-from tautolog.core.messages.metadata import MetadataRequest
 from tautolog.local.served import Served
+from tautolog.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest
+from tautolog.protocol.messages.metadata import MetadataRequest
 
 pytestmark = pytest.mark.xdist_group("permissions")
 

@@ -142,7 +142,7 @@ def test_options_override_the_config_file(tmp_path, name, text):
         line = process.stdout.readline()
         assert f"data in {data}" in line
         port = int(re.search(r":(\d+) ", line)[1])
-        from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
+        from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 
         with RawClient(("127.0.0.1", port)) as client:
             wanted = MetadataRequest(topics=[MetadataRequestTopic(name="auto")], allow_auto_topic_creation=True)
@@ -155,7 +155,7 @@ def test_options_override_the_config_file(tmp_path, name, text):
 
 
 def test_clients_get_the_advertised_address(tmp_path):
-    from tautolog.core.messages.metadata import MetadataRequest
+    from tautolog.protocol.messages.metadata import MetadataRequest
 
     broker = Served(tmp_path, arguments=("--advertise", "queue.example:19092"))
     broker.launch()

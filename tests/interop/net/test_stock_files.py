@@ -15,7 +15,7 @@ from tautolog.cli.main import tautolog
 from tautolog.experiments.systems.kafka import ApacheKafka, class_path
 from tautolog.local.ports import free_ports
 from tautolog.local.served import Served
-from tautolog.net.directory import MARKER, check, claim
+from tautolog.net.disk.directory import MARKER, check, claim
 
 
 class Node(Served):

@@ -16,7 +16,8 @@ from tools.releases import STORED
 
 from support.served import TIMEOUT_S
 from support.workers import QUICK, Environment, running, until
-from tautolog.worker import Worker, kafka
+from tautolog.worker import Worker
+from tautolog.worker.connections import kafka
 
 pytestmark = pytest.mark.slow
 

@@ -13,9 +13,9 @@ from support.command import command
 from support.s3_server import KEY, SECRET
 from support.scripted_s3 import ScriptedS3, error
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.store_calls import Delete, Get, ListFolders, ListObjects, NotFound, Put, Swap, Swapped
+from tautolog.core.runtime.store_calls import Delete, Get, ListFolders, ListObjects, NotFound, Put, Swap, Swapped
 from tautolog.local.process import StartError
-from tautolog.net.directory import MARKER, VERSION, Refused
+from tautolog.net.disk.directory import MARKER, VERSION, Refused
 from tautolog.net.stores import cloud, directory, variables
 from tautolog.net.stores.opening import checked_store, note_use, open_store
 from tautolog.net.stores.store import StoreError, normal_url

@@ -9,7 +9,7 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.errors import KafkaStorageError, KafkaTimeoutError
 
 from support.raw_client import RawClient
-from tautolog.core.messages.metadata import MetadataRequest
+from tautolog.protocol.messages.metadata import MetadataRequest
 from tautolog.testing import Kafka
 
 METADATA = 3, 9, MetadataRequest(None)

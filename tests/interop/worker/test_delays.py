@@ -18,7 +18,8 @@ from support.secured import Secured
 from support.workers import QUICK, Environment, running, until
 from tautolog.cli.main import tautolog
 from tautolog.client import configs as client_config
-from tautolog.worker import Reject, UsageError, Worker, WorkerError, kafka
+from tautolog.worker import Reject, UsageError, Worker, WorkerError
+from tautolog.worker.connections import kafka
 from tautolog.worker.delay import topics
 from tautolog.worker.store import open_store
 

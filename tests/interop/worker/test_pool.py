@@ -20,8 +20,8 @@ from support.served import TIMEOUT_S
 from support.workers import QUICK, Environment, running, until
 from tautolog.local.python import TAUTOLOG
 from tautolog.worker import Reject, Retry, TestClient, UsageError, Worker
-from tautolog.worker.dead_letters import reason
-from tautolog.worker.pool_child import Failure
+from tautolog.worker.handling.dead_letters import reason
+from tautolog.worker.handling.pool_child import Failure
 
 REASON = "__dlq.errors.message"
 

@@ -13,8 +13,9 @@ from psycopg.rows import dict_row
 from support.postgresql_shop import INSERT, ORDERS, Shop
 from support.workers import Environment, running, until
 from tautolog.console import workers as console
-from tautolog.worker import Message, membership
+from tautolog.worker import Message
 from tautolog.worker import running as runs_of_workers
+from tautolog.worker.group import membership
 from tautolog.worker.store import (
     DeadLetter,
     Known,

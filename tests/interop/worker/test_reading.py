@@ -14,9 +14,10 @@ from aiokafka.structs import OffsetAndMetadata
 
 from support.served import Program, wait_for
 from support.workers import QUICK, Environment, running, until
-from tautolog.core.records import codecs
-from tautolog.worker import kafka, reading
+from tautolog.protocol.records import codecs
 from tautolog.worker import running as worker_running
+from tautolog.worker.connections import kafka
+from tautolog.worker.reading import reading
 from tautolog.worker.store.memory import MemoryStore
 
 

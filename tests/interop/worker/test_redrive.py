@@ -9,7 +9,8 @@ from click.testing import CliRunner
 
 from support.workers import Environment, running, until
 from tautolog.cli.main import tautolog
-from tautolog.worker import Reject, kafka
+from tautolog.worker import Reject
+from tautolog.worker.connections import kafka
 
 
 def test_message_redriven_twice_is_processed_once(broker, tmp_path):

@@ -17,7 +17,7 @@ from aiokafka.partitioner import murmur2
 from confluent_kafka import Producer
 
 from support.workers import QUICK, Environment, running, until
-from tautolog.worker import kafka
+from tautolog.worker.connections import kafka
 from tautolog.worker.routes.copying import worker_for
 from tautolog.worker.routes.file import parse
 from tautolog.worker.store.retrying import RetryingStore

@@ -16,7 +16,9 @@ from aiokafka.admin import NewTopic
 from support.served import TIMEOUT_S
 from support.workers import QUICK, Environment, running, until
 from tautolog.sim.clients.batches import murmur2
-from tautolog.worker import SendError, Worker, delivering, kafka
+from tautolog.worker import SendError, Worker
+from tautolog.worker.connections import kafka
+from tautolog.worker.sending import delivering
 
 COMMITTED = {"isolation_level": "read_committed"}
 

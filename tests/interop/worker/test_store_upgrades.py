@@ -18,7 +18,7 @@ import pytest
 from support.workers import QUICK, Environment, running, until
 from tautolog.local.process import Program
 from tautolog.worker import TestClient, Worker
-from tautolog.worker.ids import key_of
+from tautolog.worker.handling.ids import key_of
 from tautolog.worker.store import IdsTaken, Partition, Progress, StoreError, open_store
 from tautolog.worker.store.postgresql import SCHEMA
 

@@ -15,10 +15,12 @@ from aiokafka import AIOKafkaProducer
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 
 from support.workers import Environment, running, until
-from tautolog.cli.work_status import show
+from tautolog.cli.workers.work_status import show
 from tautolog.local.ports import free_port
-from tautolog.worker import Reject, SendError, TestClient, Worker, kafka, relay, relay_writer, settings
-from tautolog.worker.cluster import Cluster
+from tautolog.worker import Reject, SendError, TestClient, Worker, settings
+from tautolog.worker.connections import kafka
+from tautolog.worker.connections.cluster import Cluster
+from tautolog.worker.sending import relay, relay_writer
 from tautolog.worker.store import Partition, Progress, open_store, outbox
 from tautolog.worker.store import redis as redis_store
 from tautolog.worker.store.outbox import Entry

@@ -11,7 +11,7 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from support.workers import Environment, running, until
-from tautolog.worker.spans import span_step
+from tautolog.worker.monitoring.spans import span_step
 from tautolog.worker.subscription import Subscription
 
 TRACE, PRODUCER = 0xAB, 0xCD

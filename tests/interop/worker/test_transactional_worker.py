@@ -9,9 +9,10 @@ from aiokafka import AIOKafkaProducer, TopicPartition
 from aiokafka.admin import NewTopic
 
 from support.workers import Environment, running, until
-from tautolog.worker import Reject, UsageError, kafka
+from tautolog.worker import Reject, UsageError
 from tautolog.worker import running as worker_running
-from tautolog.worker.fencing import ids_of
+from tautolog.worker.connections import kafka
+from tautolog.worker.group.fencing import ids_of
 
 
 @pytest.fixture

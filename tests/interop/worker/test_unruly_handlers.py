@@ -17,8 +17,9 @@ from aiokafka.admin import NewTopic
 
 from support.served import TIMEOUT_S
 from support.workers import Environment, running, until
-from tautolog.worker import Reject, Retry, UsageError, Worker, kafka
+from tautolog.worker import Reject, Retry, UsageError, Worker
 from tautolog.worker import running as worker_running
+from tautolog.worker.connections import kafka
 from tautolog.worker.store import Partition, Progress, StoreError, WorkerStatus, open_store
 
 DONE = Progress({Partition("t1", 0): [range(1)]})

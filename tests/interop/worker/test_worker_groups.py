@@ -11,9 +11,9 @@ import pytest
 from aiokafka import AIOKafkaConsumer, TopicPartition
 
 from support.workers import Environment, running, until
-from tautolog.worker import membership
 from tautolog.worker import running as worker_running
-from tautolog.worker.ids import key_of
+from tautolog.worker.group import membership
+from tautolog.worker.handling.ids import key_of
 from tautolog.worker.store import Progress
 from tautolog.worker.store.sqlite import SqliteStore
 

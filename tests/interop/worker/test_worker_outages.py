@@ -9,8 +9,10 @@ import signal
 import pytest
 
 from support.workers import Environment, running, until
-from tautolog.worker import UsageError, Worker, WorkerError, kafka, membership, saving
+from tautolog.worker import UsageError, Worker, WorkerError
 from tautolog.worker import running as worker_running
+from tautolog.worker.connections import kafka
+from tautolog.worker.group import membership, saving
 from tautolog.worker.store import StoreError, StoreUnavailable
 from tautolog.worker.store.memory import MemoryStore
 
@@ -133,7 +135,7 @@ def test_message_is_dead_lettered_if_its_id_function_fails(env):
 @pytest.mark.slow
 def test_dead_letter_waits_if_not_even_its_smallest_form_is_accepted(env, caplog, monkeypatch):
     """Its offset is not committed, and other keys continue."""
-    monkeypatch.setattr("tautolog.worker.processing.FIRST_DELAY", 3.0)  # the limit changes between two tries
+    monkeypatch.setattr("tautolog.worker.handling.processing.FIRST_DELAY", 3.0)  # the limit changes between two tries
 
     async def scenario():
         await env.create()

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from tautolog.client.admin import placement
 from tautolog.core.free_space import FreeSpace
-from tautolog.core.messages import describe_log_dirs as dirs
+from tautolog.protocol.messages import describe_log_dirs as dirs
 
 
 @st.composite

@@ -10,21 +10,21 @@ import pytest
 
 from support.piped_broker import PipedBroker
 from support.stepper import WALL_MS
-from tautolog.core.messages import alter_client_quotas as quotas
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
-from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
-from tautolog.core.messages.create_topics import CreatableTopicConfig
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.metadata.acls import Operation, PatternType, Permission, ResourceType
-from tautolog.core.ports import StorageFull
-from tautolog.core.records.batch import MAX_SEQUENCE, parse
-from tautolog.core.records.codecs import Codec, packed
-from tautolog.core.records.record import Record, build
-from tautolog.wire.codec import encode_request
-from tautolog.wire.frames import split
+from tautolog.core.runtime.ports import StorageFull
+from tautolog.protocol.codec import encode_request
+from tautolog.protocol.frames import split
+from tautolog.protocol.messages import alter_client_quotas as quotas
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
+from tautolog.protocol.messages.create_acls import AclCreation, CreateAclsRequest
+from tautolog.protocol.messages.create_topics import CreatableTopicConfig
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.batch import MAX_SEQUENCE, parse
+from tautolog.protocol.records.codecs import Codec, packed
+from tautolog.protocol.records.record import Record, build
 
 TOPICS = ("orders", "others")
 CONFIGS = [

@@ -13,7 +13,7 @@ from properties.core import test_cluster_faults
 from properties.core.quorum import test_quorum_voters
 from support.cluster_world import ClusterWorld
 from tautolog.core.errors import InvariantBroken
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 from tautolog.sim.steps import BrokenInvariant
 
 BUG = (AssertionError, BrokenInvariant, InvariantBroken)

@@ -8,9 +8,9 @@ from support.stepper import WALL_MS
 from support.tiered_clients import TieredClients
 from support.tiered_world import value_of
 from tautolog.core.log.producers import ProducerStates
-from tautolog.core.records.batch import batches
-from tautolog.core.records.control import ControlType, EndMarker
-from tautolog.core.records.record import build
+from tautolog.protocol.records.batch import batches
+from tautolog.protocol.records.control import ControlType, EndMarker
+from tautolog.protocol.records.record import build
 
 
 class World(TieredClients):

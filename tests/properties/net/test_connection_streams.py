@@ -11,8 +11,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tautolog.core.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
-from tautolog.core.messages.produce import (
+from tautolog.core.runtime.node import Reply
+from tautolog.core.runtime.ports import Instant
+from tautolog.net.server.connection import MOST_UNSERVED, Connection
+from tautolog.net.server.listener import Limits, Listener
+from tautolog.net.server.node import Driver, Fsync
+from tautolog.net.server.receiving import SHARED_BYTES, SMALLEST_BYTES, ReceiveBuffer
+from tautolog.protocol.codec import decode_response, encode_request
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
+from tautolog.protocol.messages.produce import (
     PartitionProduceData,
     PartitionProduceResponse,
     ProduceRequest,
@@ -20,13 +27,6 @@ from tautolog.core.messages.produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
-from tautolog.core.node import Reply
-from tautolog.core.ports import Instant
-from tautolog.net.connection import MOST_UNSERVED, Connection
-from tautolog.net.listener import Limits, Listener
-from tautolog.net.node import Driver, Fsync
-from tautolog.net.receiving import SHARED_BYTES, SMALLEST_BYTES, ReceiveBuffer
-from tautolog.wire.codec import decode_response, encode_request
 
 PRODUCE, HEARTBEAT = 0, 12
 

@@ -15,10 +15,10 @@ from support.command import command
 from support.raw_client import produce_request
 from support.stepper import WALL_MS
 from support.whole_broker import WholeBroker
-from tautolog.core.ports import StorageError
-from tautolog.core.records.record import build
-from tautolog.net.directory import claim
-from tautolog.net.storage import FileStorage
+from tautolog.core.runtime.ports import StorageError
+from tautolog.net.disk.directory import claim
+from tautolog.net.disk.storage import FileStorage
+from tautolog.protocol.records.record import build
 
 BATCHES = 12
 

@@ -6,7 +6,7 @@ from click.testing import CliRunner
 from hypothesis import Phase, given, settings
 
 from tautolog.campaign.plans import run_plan
-from tautolog.cli.replay import replay
+from tautolog.cli.evidence.replay import replay
 from tautolog.sim.faults import Fault
 from tautolog.testing import assert_plan_holds, plans
 

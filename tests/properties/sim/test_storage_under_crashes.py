@@ -6,8 +6,8 @@ import random
 import pytest
 
 from support.logs import Seeded
-from tautolog.core.ports import StorageError
-from tautolog.net.directory import claim, kept_data
+from tautolog.core.runtime.ports import StorageError
+from tautolog.net.disk.directory import claim, kept_data
 from tautolog.sim.disk import ROOT, SimDisk
 
 FOLDERS = "meta", "a", "b"

@@ -7,8 +7,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from tautolog.core.ports import StorageError
-from tautolog.net.storage import FileStorage
+from tautolog.core.runtime.ports import StorageError
+from tautolog.net.disk.storage import FileStorage
 from tautolog.sim.disk import SimDisk
 
 PATHS = st.sampled_from(["top", "a/x", "a/y", "a/z", "b/x", "b/y"])

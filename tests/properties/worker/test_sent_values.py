@@ -19,9 +19,10 @@ from hypothesis import strategies as st
 from pydantic import AliasChoices, AliasPath, ConfigDict, Field, computed_field
 from pydantic.alias_generators import to_camel
 
-from tautolog.worker import Reject, pool
-from tautolog.worker.encoding import encode
-from tautolog.worker.validation import Validator
+from tautolog.worker import Reject
+from tautolog.worker.handling import pool
+from tautolog.worker.values.encoding import encode
+from tautolog.worker.values.validation import Validator
 
 T = TypeVar("T")
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tautolog.worker.keys import KeyOrder
-from tautolog.worker.offsets import Offsets
+from tautolog.worker.group.offsets import Offsets
+from tautolog.worker.handling.keys import KeyOrder
 
 
 @given(gaps=st.lists(st.integers(1, 3), max_size=30), data=st.data())

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from tautolog.campaign import coverage
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
-from tautolog.cli.simulate import simulate
+from tautolog.cli.evidence.simulate import simulate
 from tautolog.core import api
 
 

@@ -14,7 +14,7 @@ from tautolog.core.controller.partitions import Partitions
 from tautolog.core.metadata.acls import Acls
 from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.leader import Leader
-from tautolog.net.connection import Connection
+from tautolog.net.server.connection import Connection
 from tautolog.sim.choices import Seeded
 from tautolog.sim.steps import BrokenInvariant
 

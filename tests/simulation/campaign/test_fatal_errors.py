@@ -5,14 +5,15 @@ import re
 import pytest
 
 from support.injected_bugs.fatal_errors import BUGS
-from tautolog.campaign.checks import fatal_errors, loading, steps
-from tautolog.campaign.checks.client_errors import is_fatal
-from tautolog.campaign.checks.fences import ProducerFences
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.campaign.swarm.features import Feature, draw_mix
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
+from tautolog.invariants import loading, steps
+from tautolog.invariants.coordinators.fences import ProducerFences
+from tautolog.invariants.requests import fatal_errors
+from tautolog.invariants.requests.client_errors import is_fatal
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
 from tautolog.sim.choices import Seeded
 from tautolog.sim.guarantees import Guarantee
 from tautolog_checkers import Outcome

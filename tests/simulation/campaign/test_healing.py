@@ -11,8 +11,8 @@ from tautolog.campaign.swarm import ending
 from tautolog.campaign.swarm.features import Focus, draw_mix
 from tautolog.core.log.log import Log
 from tautolog.core.partition.synced_ends import SyncedEnds
-from tautolog.core.problems import OwnProblem, Problems
-from tautolog.net.node import Fsync
+from tautolog.core.runtime.problems import OwnProblem, Problems
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import Fault
 from tautolog.sim.guarantees import Guarantee

@@ -6,8 +6,8 @@ from support.injected_bugs import brokers, clients, replicas, servers
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
 from tautolog.core.broker import Broker
-from tautolog.core.messages.produce import ProduceRequest
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
+from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.sim.choices import Seeded
 from tautolog_checkers import Outcome
 

@@ -8,12 +8,12 @@ import attrs
 import pytest
 
 from support.injected_bugs.loading import BUGS, QUICK
-from tautolog.campaign.checks import loading
-from tautolog.campaign.checks.loading.comparison import Comparison, Rules
-from tautolog.campaign.checks.loading.sampling import Candidate, Sampler
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.campaign.swarm.features import Feature, draw_mix
+from tautolog.invariants import loading
+from tautolog.invariants.loading.comparison import Comparison, Rules
+from tautolog.invariants.loading.sampling import Candidate, Sampler
 from tautolog.sim.choices import Seeded
 
 

@@ -2,7 +2,6 @@
 
 import pytest
 
-from tautolog.campaign.checks import loading, steps
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.campaign.swarm.features import Feature, draw_mix
@@ -12,7 +11,6 @@ from tautolog.core.broker import Broker
 from tautolog.core.controller import config_changes, creation
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.exclusive_steps import ExclusiveSteps
 from tautolog.core.groups.offsets import Offsets
 from tautolog.core.groups.share.offsets import ShareOffsets
@@ -20,7 +18,9 @@ from tautolog.core.metadata.acls import EVERYTHING
 from tautolog.core.partition.results import Appended
 from tautolog.core.permissions.authorizer import Authorizer
 from tautolog.core.quotas import Quotas
-from tautolog.core.security import scram
+from tautolog.invariants import loading, steps
+from tautolog.protocol import scram
+from tautolog.protocol.errors import ErrorCode
 from tautolog.sim.choices import Seeded
 from tautolog.sim.guarantees import Guarantee
 

@@ -11,7 +11,7 @@ import attrs
 import pytest
 
 from tautolog.campaign.plans import KNOWN_BUGS, known_bug, run_plan
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 from tautolog.sim.plan import read
 from tautolog_checkers import Outcome
 from tautolog_checkers.guarantees import GUARANTEES, broken_guarantee

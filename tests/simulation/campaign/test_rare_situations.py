@@ -6,7 +6,7 @@ import pytest
 from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
-from tautolog.core.situations import Situation
+from tautolog.core.runtime.situations import Situation
 
 
 @pytest.mark.slow

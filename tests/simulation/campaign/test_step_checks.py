@@ -7,14 +7,14 @@ import pytest
 
 from support.injected_bugs.steps import MORE, QUICK
 from tautolog.campaign import run as runs
-from tautolog.campaign.checks import loading, steps
-from tautolog.campaign.checks.observer import Observer
 from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.swarm.features import Feature, draw_mix
-from tautolog.core.protections import Protection
 from tautolog.core.quorum.voters import Voters
-from tautolog.net.node import Fsync
+from tautolog.core.runtime.protections import Protection
+from tautolog.invariants import loading, steps
+from tautolog.invariants.observer import Observer
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import Fault
 from tautolog_checkers import Outcome

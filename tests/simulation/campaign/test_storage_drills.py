@@ -13,7 +13,7 @@ from tautolog.campaign.swarm.drills.storage.log import LogDrill
 from tautolog.campaign.swarm.features import draw_mix
 from tautolog.core.log.compaction import Cleaner
 from tautolog.core.log.reader import Reader
-from tautolog.net import directory, storage
+from tautolog.net.disk import directory, storage
 from tautolog.sim.choices import Seeded
 from tautolog.sim.steps import BrokenInvariant
 

@@ -10,7 +10,7 @@ from tautolog.campaign.swarm.operators.topics import creation, deletion
 from tautolog.core.controller.claims import WATCHED_INTERVALS
 from tautolog.core.remote import keys
 from tautolog.core.remote.claims import READ_ONLY
-from tautolog.core.store_calls import Delete, ListObjects, Put, Swap
+from tautolog.core.runtime.store_calls import Delete, ListObjects, Put, Swap
 from tautolog.sim.choices import Seeded
 from tautolog.sim.object_store import Objects, Trouble
 

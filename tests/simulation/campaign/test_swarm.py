@@ -16,7 +16,7 @@ from tautolog.campaign.run import run_seed
 from tautolog.campaign.swarm.features import draw_mix
 from tautolog.drawing.page import render_page
 from tautolog.drawing.watching import Watch
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import from_json

@@ -14,7 +14,7 @@ from tautolog.campaign.swarm.repairs import draw_damage
 from tautolog.campaign.swarm.tiering import draw_store_faults
 from tautolog.campaign.swarm.tolerance import Tolerance
 from tautolog.history.recorder import Recorder
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.producer import Producer
 from tautolog.sim.cluster import Cluster, Topic

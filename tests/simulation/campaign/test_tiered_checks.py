@@ -10,7 +10,6 @@ import pytest
 
 from support.injected_bugs.loading import Edit
 from tautolog.campaign import run as runs
-from tautolog.campaign.checks import Check, loading, steps
 from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.swarm.ending import SwarmEnding
@@ -18,6 +17,7 @@ from tautolog.campaign.swarm.features import Feature, draw_mix
 from tautolog.core.partition import reads
 from tautolog.core.remote import sweeps
 from tautolog.core.remote.uploads import Upload
+from tautolog.invariants import Check, loading, steps
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import Fault
 from tautolog_modelcheck.conform.trace_file import parse_trace

@@ -8,8 +8,8 @@ from support.sim_lab import Lab, commit
 from tautolog.core.disk_state import Kind
 from tautolog.core.metadata.disks import is_offline
 from tautolog.core.quorum import reader
-from tautolog.net.health import why_not_ready
-from tautolog.net.node import Fsync
+from tautolog.net.monitor.health import why_not_ready
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.cluster import Cluster, Topic

@@ -4,7 +4,7 @@ import pytest
 
 from support.mistakes import DAY_MS, Mistakes, files, kinds
 from support.sim_lab import commit
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 from tautolog.sim.clients.transactions import TransactionalProducer
 
 MONTH_MS = 30 * DAY_MS

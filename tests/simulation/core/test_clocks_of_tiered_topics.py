@@ -3,7 +3,7 @@
 import pytest
 
 from support.mistakes import DAY_MS, Mistakes
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 from tautolog.sim.object_store import URL
 
 MONTH_MS = 30 * DAY_MS

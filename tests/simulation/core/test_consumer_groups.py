@@ -8,7 +8,7 @@ import pytest
 from support.traces import failures
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 from tautolog_checkers import Outcome
 
 FULL = PROFILES["consumer-groups"]

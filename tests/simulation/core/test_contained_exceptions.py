@@ -15,8 +15,8 @@ from tautolog.campaign.ending import Ending
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.core import channel
-from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatResponse
-from tautolog.net.node import Driver, Fsync
+from tautolog.net.server.node import Driver, Fsync
+from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatResponse
 from tautolog.sim.choices import Seeded
 from tautolog.sim.cluster import Cluster
 from tautolog.sim.scheduler import MILLISECOND
@@ -24,23 +24,29 @@ from tautolog.sim.world import World
 from tautolog_checkers import Outcome
 
 PAUSE_MS = 300
+BROKER = ("tautolog.core.", "tautolog.protocol.records.", "tautolog.protocol.messages.", "tautolog.common.steps")
 STEPS = {
     ("tautolog.core.broker", "receive"),
-    *(("tautolog.core.runtime", name) for name in ("wake", "durable", "answered")),
+    *(("tautolog.core.runtime.runtime", name) for name in ("wake", "durable", "answered")),
 }
 NO_STEPS = {"<module>", "recover", "note", "partition_of", "_families", "_compiled"}
 """An import, the recovery from the last exception, a part of the use of a committed metadata record, and functions with a cache."""
 MECHANISM = {
-    f"tautolog.core.{name}" for name in ("broker", "runtime", "services", "reloading", "timers", "slices", "node")
+    f"tautolog.core.{name}"
+    for name in (
+        "broker",
+        "services",
+        *(f"runtime.{one}" for one in ("runtime", "reloading", "timers", "slices", "node")),
+    )
 }
-BEGIN_OF_STEP = "tautolog.core.clock.Clock.read"
+BEGIN_OF_STEP = "tautolog.core.runtime.clock.Clock.read"
 """It belongs to the mechanism, too: it gives a step its time, before anything can be contained."""
 STOPPING = {
     f"tautolog.core.{name}"
     for name in ("quorum.log", "quorum.election", "quorum.state", "metadata.image", "metadata.records")
 }
 """An exception in replicated state stops the node on purpose."""
-CACHED = {"tautolog.core.api", "tautolog.core.configs.definitions", "tautolog.core.messages._base"}
+CACHED = {"tautolog.core.api", "tautolog.core.configs.definitions", "tautolog.protocol.messages._base"}
 """Their functions run only once in a process, so a run would depend on the tests before it."""
 
 
@@ -73,13 +79,13 @@ class Bugs:
             return
         self.seen.add(frame.f_code)
         module = frame.f_globals.get("__name__", "")
-        if not module.startswith("tautolog.core.") or module in MECHANISM:
+        if not module.startswith(BROKER) or module in MECHANISM:
             return
         name = f"{module}.{frame.f_code.co_qualname}"
         if name == BEGIN_OF_STEP or Random(f"{self.seed} {self.round} {name}").randrange(100):
             return
         stack = [(one.f_globals.get("__name__", ""), one.f_code.co_name) for one, _ in walk_stack(frame)]
-        step = [(module, name) for module, name in stack if module.startswith("tautolog.core.")]
+        step = [(module, name) for module, name in stack if module.startswith(BROKER)]
         if step[-1] not in STEPS or module == "tautolog.core.metadata.publisher":
             return
         if any(one in STOPPING or one in CACHED or function in NO_STEPS for one, function in step):

@@ -2,14 +2,14 @@
 
 import pytest
 
-from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from tautolog.core.node import FailureKind, Peer
 from tautolog.core.partition.fetcher import Fetcher
 from tautolog.core.quorum.follower import Follower
-from tautolog.core.records.batch import parse
-from tautolog.core.records.record import build
+from tautolog.core.runtime.node import FailureKind, Peer
 from tautolog.experiments.cluster import three_brokers
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.record import build
 from tautolog.sim.choices import Seeded
 from tautolog.sim.cluster import Cluster, Topic
 from tautolog.sim.scheduler import MILLISECOND

@@ -5,9 +5,9 @@ from functools import partial
 import pytest
 
 from tautolog.core.broker import Broker
-from tautolog.core.node import CONTROLLERS
 from tautolog.core.quorum.discovery import Discovery
 from tautolog.core.quorum.records import Voter, VoterEndpoint
+from tautolog.core.runtime.node import CONTROLLERS
 from tautolog.sim.choices import Seeded
 from tautolog.sim.cluster import NODE_PORT, PORT
 from tautolog.sim.world import World

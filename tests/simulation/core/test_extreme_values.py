@@ -18,11 +18,11 @@ from tautolog.core import api
 from tautolog.core.configs import definitions
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.records.record import batch_records
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.records.record import batch_records
 from tautolog.sim.cluster import NODE_PORT, PORT
 
 APIS = [(handler, PORT) for handler in api.handlers().values()]

@@ -3,7 +3,7 @@
 import pytest
 
 from tautolog.experiments.cluster import three_brokers
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.cluster import Cluster, Topic
 from tautolog.sim.world import World

@@ -8,10 +8,10 @@ import pytest
 from support.mistakes import Mistakes, files, kinds, restart_with
 from tautolog.core.metadata import displaced, founding
 from tautolog.core.metadata.records import ConfigRecord
-from tautolog.core.protections import Protection
-from tautolog.net.directory import sync_folder
-from tautolog.net.health import why_not_ready
-from tautolog.net.system import missing_folders, write_file
+from tautolog.core.runtime.protections import Protection
+from tautolog.net.disk.directory import sync_folder
+from tautolog.net.disk.system import missing_folders, write_file
+from tautolog.net.monitor.health import why_not_ready
 from tautolog.sim import directories
 from tautolog.sim.disk import ROOT
 

@@ -8,7 +8,7 @@ from support.traces import failures
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.core.broker import Broker
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.steps import after_each_step
 from tautolog_checkers import Outcome

@@ -7,26 +7,26 @@ import pytest
 
 from conformance.batches import NOW
 from support.extremes.lab import Lab, Socket
-from tautolog.core import queues, slices
-from tautolog.core.messages.api_keys import FETCH, METADATA, PRODUCE
-from tautolog.core.messages.create_topics import (
+from tautolog.core.partition import turns
+from tautolog.core.runtime import queues, slices
+from tautolog.net.server import calls
+from tautolog.net.server.node import Fsync
+from tautolog.protocol import runs
+from tautolog.protocol.codec import decode_response, encode_request
+from tautolog.protocol.frames import split
+from tautolog.protocol.messages.api_keys import FETCH, METADATA, PRODUCE
+from tautolog.protocol.messages.create_topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
     CreatableTopicConfig,
     CreateTopicsRequest,
 )
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.metadata import MetadataRequest
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.partition import turns
-from tautolog.core.records.record import build
-from tautolog.net import calls
-from tautolog.net.node import Fsync
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.metadata import MetadataRequest
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 from tautolog.sim.cluster import PORT
 from tautolog.sim.work import charge_work
-from tautolog.wire import runs
-from tautolog.wire.codec import decode_response, encode_request
-from tautolog.wire.frames import split
 
 RECORDS = 10
 BATCH = build([(None, Random(number).randbytes(7000)) for number in range(RECORDS)], timestamp=NOW)

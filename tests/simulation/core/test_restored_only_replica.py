@@ -5,9 +5,9 @@ from contextlib import suppress
 import pytest
 
 from support.mistakes import Mistakes, files, kinds, restart_with
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.elect_leaders import ElectLeadersRequest
-from tautolog.net.system import write_file
+from tautolog.net.disk.system import write_file
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
 from tautolog.sim import directories
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.disk import ROOT

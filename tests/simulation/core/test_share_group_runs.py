@@ -10,7 +10,7 @@ from tautolog.campaign import sharing
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 from tautolog.core.share.dead_letters import DeadLetters
 from tautolog_checkers import Outcome
 

@@ -4,8 +4,8 @@ import pytest
 
 from support.traces import failures
 from tautolog.campaign.profiles import PROFILES
-from tautolog.core import slices
 from tautolog.core.partition import partition
+from tautolog.core.runtime import slices
 
 
 @pytest.fixture(autouse=True)

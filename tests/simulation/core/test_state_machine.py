@@ -263,8 +263,8 @@ def test_one_broker_keeps_its_guarantees_in_many_long_runs():
 
 
 def test_state_machine_finds_an_injected_bug(monkeypatch):
-    from tautolog.core.errors import ErrorCode
     from tautolog.core.log.producers import ProducerStates
+    from tautolog.protocol.errors import ErrorCode
 
     monkeypatch.setattr(ProducerStates, "check", lambda self, batch: ErrorCode.NONE)
     with pytest.raises(AssertionError, match="written twice"):

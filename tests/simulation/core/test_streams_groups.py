@@ -10,7 +10,7 @@ from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.streams.group import StreamsGroup
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 
 FULL = PROFILES["streams-groups"]
 SHORT = attrs.evolve(FULL, seconds=8, faults=(), durable_faults=())

@@ -5,12 +5,12 @@ import pytest
 from conformance.talk import Closed
 from support.extremes.lab import Lab, LabConnection
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages.create_acls import CreateAclsRequest
-from tautolog.core.messages.describe_cluster import DescribeClusterRequest
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.unregister_broker import UnregisterBrokerRequest
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages.create_acls import CreateAclsRequest
+from tautolog.protocol.messages.describe_cluster import DescribeClusterRequest
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
 from tautolog.sim.cluster import CLUSTER_ID, CONTROLLER_ID, NODE_PORT, Cluster
 
 

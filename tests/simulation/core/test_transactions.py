@@ -11,12 +11,12 @@ from support.sim_lab import Lab
 from support.traces import failures, validated
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
-from tautolog.core.messages.write_txn_markers import (
+from tautolog.core.runtime.protections import Protection
+from tautolog.protocol.messages.write_txn_markers import (
     WritableTxnMarker,
     WritableTxnMarkerTopic,
     WriteTxnMarkersRequest,
 )
-from tautolog.core.protections import Protection
 from tautolog.sim.clients.link import Destination
 from tautolog.sim.clients.transactions import TransactionalProducer
 from tautolog_checkers import Outcome

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from tautolog.core.broker import Broker
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 from tautolog.experiments import cluster
 from tautolog.experiments.broker_crash import EXPERIMENT, advise, measure
 

@@ -4,9 +4,9 @@ import pytest
 
 from support.sim_lab import BROKER, Lab
 from support.store_user import OneBroker
-from tautolog.core.errors import ErrorCode
-from tautolog.core.ports import StorageError
-from tautolog.net.node import Fsync
+from tautolog.core.runtime.ports import StorageError
+from tautolog.net.server.node import Fsync
+from tautolog.protocol.errors import ErrorCode
 from tautolog.sim import directories
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.consumer import Revoked, Trouble

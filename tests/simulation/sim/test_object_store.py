@@ -3,8 +3,8 @@
 import pytest
 
 from support.store_user import OneBroker
-from tautolog.core.store_calls import NotFound, Put, StoreFailure
-from tautolog.net.store_calls import MOST_OTHERS
+from tautolog.core.runtime.store_calls import NotFound, Put, StoreFailure
+from tautolog.net.server.store_calls import MOST_OTHERS
 from tautolog.sim.choices import Seeded
 from tautolog.sim.events import observe
 from tautolog.sim.object_store import Trouble

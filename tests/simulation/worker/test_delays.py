@@ -11,8 +11,10 @@ from aiokafka import AIOKafkaProducer
 
 from support.delays import DAY, DUE, WAIT, YEAR, Shop
 from tautolog.testing import simulated
-from tautolog.worker import Retry, Worker, connection, kafka, membership
+from tautolog.worker import Retry, Worker
+from tautolog.worker.connections import connection, kafka
 from tautolog.worker.delay import intake, topics
+from tautolog.worker.group import membership
 
 LATEST = 0.8
 """The seconds that a message may be late: a tick, a transaction and a fetch."""

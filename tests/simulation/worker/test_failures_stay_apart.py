@@ -15,8 +15,10 @@ from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.errors import PolicyViolationError, ProducerFenced, TransactionalIdAuthorizationFailed
 
 from tautolog.testing import simulated
-from tautolog.worker import UsageError, Worker, WorkerError, fencing, kafka
+from tautolog.worker import UsageError, Worker, WorkerError
+from tautolog.worker.connections import kafka
 from tautolog.worker.delay import mover
+from tautolog.worker.group import fencing
 
 KAFKA = {"session_timeout_ms": 6000, "heartbeat_interval_ms": 1000}
 pytestmark = pytest.mark.slow

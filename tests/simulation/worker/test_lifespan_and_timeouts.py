@@ -9,8 +9,9 @@ import redis.asyncio
 from aiokafka import AIOKafkaProducer
 
 from tautolog.testing import simulated
-from tautolog.worker import Worker, WorkerError, hangs
-from tautolog.worker.metrics import Metrics
+from tautolog.worker import Worker, WorkerError
+from tautolog.worker.handling import hangs
+from tautolog.worker.monitoring.metrics import Metrics
 from tautolog.worker.store import open_store
 
 pytestmark = pytest.mark.slow

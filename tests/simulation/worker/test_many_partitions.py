@@ -11,7 +11,8 @@ import pytest
 from aiokafka import AIOKafkaProducer
 
 from tautolog.testing import simulated
-from tautolog.worker import Worker, fetching, reading
+from tautolog.worker import Worker
+from tautolog.worker.reading import fetching, reading
 
 PARTITIONS, EACH = 300, 20
 MESSAGES = PARTITIONS * EACH

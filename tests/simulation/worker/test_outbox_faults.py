@@ -13,7 +13,7 @@ from support.unruly.scenario import BROKER
 from support.unruly.shop import KAFKA
 from tautolog.testing import simulated
 from tautolog.worker import Worker
-from tautolog.worker.relay_writer import Writer
+from tautolog.worker.sending.relay_writer import Writer
 
 ORDERS, KEYS = 40, 4
 WRITE = Writer.write

@@ -10,11 +10,11 @@ from aiokafka import AIOKafkaProducer
 
 from support.pairs.quotas import set_quotas
 from tautolog.client.protocol import FETCH_BY_NAME, METADATA
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.metadata import MetadataRequest
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.metadata import MetadataRequest
 from tautolog.testing import simulated
 from tautolog.worker import settings
-from tautolog.worker.connection import Address, Connection
+from tautolog.worker.connections.connection import Address, Connection
 
 TIMEOUT = 2
 

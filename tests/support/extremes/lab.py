@@ -13,8 +13,8 @@ from random import Random
 from conformance import batches, runner
 from conformance.talk import CONVERSATIONS, Closed, Connection, Talk
 from support.extremes import values
-from tautolog.core.errors import ProtocolError
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
+from tautolog.protocol.errors import ProtocolError
 from tautolog.sim.choices import Seeded
 from tautolog.sim.cluster import PORT, Cluster
 from tautolog.sim.process import NodeFailed

@@ -16,13 +16,13 @@ from support.stepper import WALL_MS
 from support.whole_broker import PEER, WholeBroker
 from tautolog.core import api
 from tautolog.core.api.describe_log_dirs import data_directory
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.create_topics import CreatableTopicConfig
 from tautolog.core.metadata import names
-from tautolog.core.node import CONTROLLERS, Disconnect, Peer, Reply, Request
-from tautolog.core.records.record import build
-from tautolog.wire import codec, schema
-from tautolog.wire.frames import SIZE_BYTES
+from tautolog.core.runtime.node import CONTROLLERS, Disconnect, Peer, Reply, Request
+from tautolog.protocol import codec, schema
+from tautolog.protocol.frames import SIZE_BYTES
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.create_topics import CreatableTopicConfig
+from tautolog.protocol.records.record import build
 
 THINGS = 40
 NODE = Peer(2, "/127.0.0.1", CONTROLLERS)

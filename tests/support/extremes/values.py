@@ -10,11 +10,11 @@ from conformance import batches
 from conformance.talk import KEYS
 from support.wire_messages import RANGES
 from tautolog.core.configs.definitions import BadValue
-from tautolog.core.messages.api_keys import NAMES
-from tautolog.core.records import batch as record_batch
-from tautolog.core.records.codecs import Codec, packed
-from tautolog.core.records.errors import RecordsError
-from tautolog.wire import schema
+from tautolog.protocol import schema
+from tautolog.protocol.messages.api_keys import NAMES
+from tautolog.protocol.records import batch as record_batch
+from tautolog.protocol.records.codecs import Codec, packed
+from tautolog.protocol.records.errors import RecordsError
 
 LONGEST = 32_767
 TEXTS = [
@@ -137,7 +137,7 @@ def _with(message, path, value):
 
 def complete(name, version, known):
     """A request in which each array has one element, so that it has each field. `known` has values by field name or by type."""
-    module = import_module(f"tautolog.core.messages.{name}")
+    module = import_module(f"tautolog.protocol.messages.{name}")
 
     def structure(kind, fields):
         made = getattr(module, kind)()

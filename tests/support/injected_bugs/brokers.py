@@ -1,17 +1,17 @@
 """Bugs in the core of the broker: logs, partitions and groups."""
 
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.rebalances import Rebalances
 from tautolog.core.groups.loading import Loading
 from tautolog.core.groups.offsets import Offsets
 from tautolog.core.log.log import Log
 from tautolog.core.log.producers import ProducerStates
-from tautolog.core.messages.heartbeat import HeartbeatRequest
 from tautolog.core.partition import fetches
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import Appended
-from tautolog.core.records.batch import batches
-from tautolog.net.node import Driver, Fsync
+from tautolog.net.server.node import Driver, Fsync
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.records.batch import batches
 from tautolog.sim.server_process import ServerProcess
 
 from . import Bug

@@ -3,6 +3,7 @@
 The `profile` of each edit names the operator of `swarm` that must find it alone, on one broker.
 """
 
+from tautolog.core.coordinator.journal import Journal
 from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.joining import Joining
 from tautolog.core.groups.classic.membership import Membership
@@ -17,7 +18,6 @@ from tautolog.core.groups.open_offsets import OpenOffsets
 from tautolog.core.groups.share.heartbeats import ShareHeartbeats
 from tautolog.core.groups.share.offsets import ShareOffsets
 from tautolog.core.groups.streams.heartbeats import StreamsHeartbeats
-from tautolog.core.journal import Journal
 from tautolog.core.share.coordinator import ShareCoordinator
 from tautolog.core.share.dead_letters import DeadLetters
 from tautolog.core.share.fetches import ShareFetches

@@ -1,6 +1,6 @@
 """Bugs in the replication between brokers, in the metadata quorum and in its controller."""
 
-from tautolog.core.journal import Journal
+from tautolog.core.coordinator.journal import Journal
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.partition.fetcher import Fetcher
 from tautolog.core.partition.followers import Followers

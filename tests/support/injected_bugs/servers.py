@@ -2,14 +2,14 @@
 
 from collections import deque
 
-from tautolog.core.node import METADATA_FOLDER
-from tautolog.net.answers import PRODUCE, Answers, OpenRequest
-from tautolog.net.calls import Calls
-from tautolog.net.connection import Connection
-from tautolog.net.durability import Durability
-from tautolog.net.node import Driver
-from tautolog.net.receiving import ReceiveBuffer
-from tautolog.net.syncs import Syncs
+from tautolog.core.runtime.node import METADATA_FOLDER
+from tautolog.net.server.answers import PRODUCE, Answers, OpenRequest
+from tautolog.net.server.calls import Calls
+from tautolog.net.server.connection import Connection
+from tautolog.net.server.durability import Durability
+from tautolog.net.server.node import Driver
+from tautolog.net.server.receiving import ReceiveBuffer
+from tautolog.net.server.syncs import Syncs
 from tautolog.sim.disk import SimDisk
 
 from . import Bug

@@ -9,6 +9,7 @@ from tautolog.core.controller.brokers import Brokers
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
 from tautolog.core.controller.spreading import Spreading
+from tautolog.core.coordinator.journal import Journal
 from tautolog.core.groups.classic.membership import Membership
 from tautolog.core.groups.classic.rebalances import Rebalances
 from tautolog.core.groups.coordinator import GroupCoordinator
@@ -17,7 +18,6 @@ from tautolog.core.groups.heartbeat_steps import HeartbeatSteps
 from tautolog.core.groups.offsets import Offsets
 from tautolog.core.groups.open_offsets import OpenOffsets
 from tautolog.core.groups.sessions import Sessions
-from tautolog.core.journal import Journal
 from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.log import cleaning, lookup, retention, rolling
 from tautolog.core.log.compaction import Cleaner, swap_in
@@ -42,14 +42,14 @@ from tautolog.core.quorum.joining import Joining
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.quorum import Quorum
-from tautolog.core.records import batch
 from tautolog.core.share.fetches import ShareFetches
 from tautolog.core.transactions.coordinator import TransactionCoordinator
 from tautolog.core.transactions.markers import Markers
-from tautolog.net import calls
-from tautolog.net.connection import Connection
-from tautolog.net.disk_probe import DiskProbe
-from tautolog.net.durability import Durability
+from tautolog.net.disk.disk_probe import DiskProbe
+from tautolog.net.server import calls
+from tautolog.net.server.connection import Connection
+from tautolog.net.server.durability import Durability
+from tautolog.protocol.records import batch
 
 from .loading import Edit
 

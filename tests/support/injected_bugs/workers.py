@@ -1,7 +1,9 @@
 """Bugs in the worker. The seeds of `support.unruly` find them without any fault of a host."""
 
-from tautolog.worker import calls, ids, membership, opening, processing, reading
-from tautolog.worker.dead_letters import ID_HEADER
+from tautolog.worker.group import membership, opening
+from tautolog.worker.handling import calls, ids, processing
+from tautolog.worker.handling.dead_letters import ID_HEADER
+from tautolog.worker.reading import reading
 
 from . import Bug
 
@@ -63,7 +65,7 @@ def transactions_ignore_the_ids_of_redriven_messages(patch):
 
 
 def too_large_dead_letter_is_tried_for_ever(patch):
-    patch.setattr("tautolog.worker.dead_letters.may_be_refusal", lambda _: False)
+    patch.setattr("tautolog.worker.handling.dead_letters.may_be_refusal", lambda _: False)
 
 
 BUGS = [

@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 
 from tautolog.client.admin.quotas import ALTER_QUOTAS
-from tautolog.core.messages import alter_client_quotas as messages
+from tautolog.protocol.messages import alter_client_quotas as messages
 from tautolog.worker import settings
-from tautolog.worker.cluster import Cluster
+from tautolog.worker.connections.cluster import Cluster
 
 
 async def set_quotas(bootstrap, kind, name, **quotas):

@@ -23,7 +23,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 
 from support.unruly.operator import Sources
 from tautolog.client.dead_letter import DeadLetter
-from tautolog.worker.kafka import Admin
+from tautolog.worker.connections.kafka import Admin
 
 from .cases import SEED
 from .shop import EXPIRY_SECONDS, STUCK, Order, groups_of

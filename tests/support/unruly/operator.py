@@ -10,7 +10,7 @@ from aiokafka.errors import InvalidPartitionsError, KafkaError, UnknownTopicOrPa
 
 from tautolog.client import redriving
 from tautolog.client.dead_letter import DeadLetter
-from tautolog.worker.kafka import Admin
+from tautolog.worker.connections.kafka import Admin
 
 from .ledger import Log
 from .messages import again

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from tautolog.campaign.checks.quorum import ControllerAnswers
-from tautolog.core.messages.add_raft_voter import AddRaftVoterResponse
+from tautolog.invariants.cluster.quorum import ControllerAnswers
+from tautolog.protocol.messages.add_raft_voter import AddRaftVoterResponse
 
 
 @pytest.mark.parametrize(("reader_epoch", "wrong"), [(0, True), (1, True), (2, False)])

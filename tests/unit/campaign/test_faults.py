@@ -8,7 +8,7 @@ import attrs
 
 from tautolog.campaign.faults import draw_plan
 from tautolog.campaign.profiles import PROFILES
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 
 BROKERS = ["broker-1", "broker-2", "broker-3"]

@@ -5,19 +5,19 @@ from __future__ import annotations
 import pytest
 
 from support.cluster_world import ClusterWorld
-from tautolog.campaign.checks.owners import only_owners_commit
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.offset_commit import (
+from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.invariants.coordinators.owners import only_owners_commit
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.metadata.names import OFFSETS_TOPIC
-from tautolog.core.ports import StorageError
-from tautolog.core.protections import Protection
-from tautolog.core.records.record import build
+from tautolog.protocol.records.record import build
 from tautolog.sim.steps import BrokenInvariant
 
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from tautolog.cli.check import check
-from tautolog.cli.convert import convert
+from tautolog.cli.testing.check import check
+from tautolog.cli.testing.convert import convert
 
 
 def line(index, process, kind, f, value, **extra):

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from tautolog.cli.demo import demo
+from tautolog.cli.testing.demo import demo
 from tautolog.demo import run as demo_run
 
 SENT = [["send", "orders-0", [0, 7]]]

@@ -3,10 +3,10 @@
 import pytest
 from click.testing import CliRunner
 
-from tautolog.cli import bitnami, environment
 from tautolog.cli.main import tautolog
+from tautolog.cli.server import bitnami, environment
 from tautolog.client.errors import InvalidInput
-from tautolog.net.directory import Refused
+from tautolog.net.disk.directory import Refused
 from tautolog.net.options import combine
 from tautolog.net.run import check_security
 from tautolog.net.security.settings import jaas_options

@@ -10,7 +10,7 @@ from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.cli.errors import Usage
-from tautolog.cli.replay import replay
+from tautolog.cli.evidence.replay import replay
 from tautolog.sim.plan import Plan
 
 FIX = "KIP_106_CLEAN_ELECTION"

@@ -9,8 +9,8 @@ from support.command import command
 from support.tiered_world import TIERED, TOPIC, TieredWorld, value_of
 from tautolog.cli import printing
 from tautolog.client.remote_restore import description
-from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tautolog.core.remote.objects import decode_published, decode_state, encode_published, encode_state
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 
 
 @pytest.fixture(scope="module")

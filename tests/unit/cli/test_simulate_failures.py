@@ -20,12 +20,12 @@ from tautolog.campaign import executor
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Result, RunFailed, run_seed
-from tautolog.cli import campaigns
-from tautolog.cli.check import check
 from tautolog.cli.errors import Usage
-from tautolog.cli.simulate import simulate
-from tautolog.core.protections import Protection
-from tautolog.core.situations import Situation
+from tautolog.cli.evidence import campaigns
+from tautolog.cli.evidence.simulate import simulate
+from tautolog.cli.testing.check import check
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.situations import Situation
 from tautolog.sim import plan as plans
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan

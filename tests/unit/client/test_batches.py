@@ -8,10 +8,10 @@ from aiokafka import TopicPartition
 from kafka.record.legacy_records import LegacyRecordBatchBuilder
 
 from tautolog.client.reading import fetching
-from tautolog.core.messages.fetch import PartitionData
-from tautolog.core.records.control import ControlType, EndMarker, build_end_marker
-from tautolog.core.records.record import build
-from tautolog.worker.backlog import Backlog
+from tautolog.protocol.messages.fetch import PartitionData
+from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker
+from tautolog.protocol.records.record import build
+from tautolog.worker.reading.backlog import Backlog
 
 PLENTY = 10**9
 

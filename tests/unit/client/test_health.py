@@ -9,8 +9,8 @@ from tautolog.client.admin import stopping, voters
 from tautolog.client.admin.placement import Move
 from tautolog.client.errors import Failed
 from tautolog.client.reading.partitions import Partition, View
-from tautolog.core.messages import describe_quorum as messages
 from tautolog.core.quorum import standing
+from tautolog.protocol.messages import describe_quorum as messages
 
 NOW, END = 100_000, 50
 OLD, NEW = b"o" * 16, b"n" * 16

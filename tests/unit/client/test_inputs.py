@@ -7,7 +7,6 @@ import time
 import click
 import pytest
 
-from tautolog import values
 from tautolog.cli import option_types
 from tautolog.cli.main import tautolog
 from tautolog.cli.remote import cluster_options
@@ -16,6 +15,7 @@ from tautolog.client.cluster import Cluster
 from tautolog.client.config_files import read_properties, read_settings
 from tautolog.client.errors import InvalidInput
 from tautolog.client.positions import Position
+from tautolog.common import values
 
 PROPERTIES = "# für uns\n\nnum.partitions 3  \nlog.dirs = /ä\n"
 

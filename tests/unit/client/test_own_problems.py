@@ -5,9 +5,9 @@ import pytest
 from support.cluster_world import ClusterWorld
 from tautolog.client import health
 from tautolog.client.reading import own_problems
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.problems import CONFIG, OwnProblem
-from tautolog.net import health as node_health
+from tautolog.core.runtime.problems import CONFIG, OwnProblem
+from tautolog.net.monitor import health as node_health
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 
 
 @pytest.fixture

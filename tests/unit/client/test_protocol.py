@@ -3,8 +3,8 @@
 import pytest
 
 from tautolog.client.protocol import LIST_OFFSETS, Session
-from tautolog.core.errors import ProtocolError
-from tautolog.core.messages.api_versions import ApiVersion, ApiVersionsResponse
+from tautolog.protocol.errors import ProtocolError
+from tautolog.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
 
 
 @pytest.mark.parametrize(

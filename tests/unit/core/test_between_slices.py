@@ -3,30 +3,35 @@
 import pytest
 
 from support.cluster_world import WALL_MS, ClusterWorld
-from tautolog.core import journal, slices
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator import journal
+from tautolog.core.coordinator.journal import coordinator_of
 from tautolog.core.groups.group import CommittedOffset
 from tautolog.core.groups.records import OffsetKey
-from tautolog.core.journal import coordinator_of
 from tautolog.core.log.log import Log
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.metadata import MetadataRequest
-from tautolog.core.messages.offset_commit import (
+from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.core.metadata.records import RemoveTopicRecord
+from tautolog.core.partition import partition as partition_module
+from tautolog.core.runtime import slices
+from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.metadata import MetadataRequest
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.messages.write_txn_markers import WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest
-from tautolog.core.metadata.names import OFFSETS_TOPIC
-from tautolog.core.metadata.records import RemoveTopicRecord
-from tautolog.core.node import CONTROLLERS, Peer, Request
-from tautolog.core.partition import partition as partition_module
-from tautolog.core.records.record import build
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages.write_txn_markers import (
+    WritableTxnMarker,
+    WritableTxnMarkerTopic,
+    WriteTxnMarkersRequest,
+)
+from tautolog.protocol.records.record import build
 
 WIDE = 300
 

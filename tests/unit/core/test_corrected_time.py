@@ -1,7 +1,7 @@
 """A step whose time of day comes from other clocks lets nothing expire."""
 
-from tautolog.core.clock import BEFORE_ALL_MS, Clock
-from tautolog.core.ports import Instant
+from tautolog.core.runtime.clock import BEFORE_ALL_MS, Clock
+from tautolog.core.runtime.ports import Instant
 
 RIGHT_MS, AHEAD_MS = 1_700_000_000_000, 10_800_000
 

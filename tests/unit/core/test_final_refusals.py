@@ -6,12 +6,12 @@
 import pytest
 
 from support.cluster_world import ClusterWorld
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.api_keys import END_TXN, FIND_COORDINATOR, INIT_PRODUCER_ID
-from tautolog.core.messages.end_txn import EndTxnRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.api_keys import END_TXN, FIND_COORDINATOR, INIT_PRODUCER_ID
+from tautolog.protocol.messages.end_txn import EndTxnRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 
 IDLE_FETCH_MS = 2000
 

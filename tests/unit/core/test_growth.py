@@ -7,7 +7,7 @@ import pytest
 from benchmarks.growth_scenarios import SCENARIOS, run
 
 from support.calls import CallCounter
-from tautolog.core import slices
+from tautolog.core.runtime import slices
 
 SCALE = 20
 MOST_GROWTH = 13

@@ -6,7 +6,7 @@ from importlib import import_module
 import pytest
 
 from tautolog.core.errors import InvariantBroken
-from tautolog.core.reloading import Part, interrupted
+from tautolog.core.runtime.reloading import Part, interrupted
 
 
 def raised_in(name, **constants):

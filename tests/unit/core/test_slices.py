@@ -4,10 +4,10 @@ import pytest
 
 from support.stepper import Counting
 from tautolog.core.errors import InvariantBroken
-from tautolog.core.node import Contained
-from tautolog.core.ports import Instant, SyncFailed
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import BUDGET
+from tautolog.core.runtime.node import Contained
+from tautolog.core.runtime.ports import Instant, SyncFailed
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import BUDGET
 from tautolog.sim.disk import SimDisk
 
 TENTH = BUDGET // 10

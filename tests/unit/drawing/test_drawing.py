@@ -12,10 +12,10 @@ from tautolog.drawing.messages import api_of, said
 from tautolog.drawing.page import render_page
 from tautolog.drawing.scene import build_scene
 from tautolog.drawing.watching import Watch
+from tautolog.protocol.codec import decode_request
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan
 from tautolog.sim.scheduler import MILLISECOND
-from tautolog.wire.codec import decode_request
 
 
 @pytest.fixture(scope="module")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 
-from tautolog.cli.serve import syncing
+from tautolog.cli.server.serve import syncing
 from tautolog.client.config_files import read_settings
 from tautolog.local.brokers import Plan, _tell, configure
 

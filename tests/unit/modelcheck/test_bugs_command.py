@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from support.small_models import TOKEN
 from tautolog.cli.main import tautolog
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 from tautolog_modelcheck.explore.liveness import check_liveness
 from tautolog_modelcheck.explore.search import explore, with_liveness
 from tautolog_modelcheck.html_report import violation_page

@@ -8,8 +8,8 @@ from support.whole_broker import WholeBroker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.config_changes import Change
 from tautolog.core.metadata.records import ClientQuotaRecord, QuotaPart
-from tautolog.core.node import Peer
-from tautolog.net.client_limits import ClientLimits
+from tautolog.core.runtime.node import Peer
+from tautolog.net.server.client_limits import ClientLimits
 
 
 class World(WholeBroker):

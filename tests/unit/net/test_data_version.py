@@ -7,11 +7,11 @@ import pytest
 from support.cluster_world import ClusterWorld
 from support.command import command
 from support.whole_broker import WholeBroker
-from tautolog.core.errors import ErrorCode
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.records import ProducerIdsRecord, RegisterBrokerRecord
-from tautolog.core.ports import StorageError
-from tautolog.net.directory import Refused, claim
+from tautolog.core.runtime.ports import StorageError
+from tautolog.net.disk.directory import Refused, claim
+from tautolog.protocol.errors import ErrorCode
 
 
 def start(root):

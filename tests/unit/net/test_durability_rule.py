@@ -2,8 +2,8 @@
 
 import pytest
 
-from tautolog.core.node import METADATA_FOLDER, Durable, Report, Synced
-from tautolog.net.durability import Durability
+from tautolog.core.runtime.node import METADATA_FOLDER, Durable, Report, Synced
+from tautolog.net.server.durability import Durability
 from tautolog.sim.disk import SimDisk
 
 VOTES, RECORDS = f"{METADATA_FOLDER}/state", "orders-0/log"

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from support.whole_broker import WholeBroker
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
-from tautolog.core.records.batch import parse
-from tautolog.core.records.record import build
-from tautolog.net.storage import FileStorage
+from tautolog.net.disk.storage import FileStorage
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.record import build
 
 FIXTURE = Path(__file__).parents[2] / "fixtures" / "first-format"
 

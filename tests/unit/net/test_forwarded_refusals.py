@@ -3,11 +3,11 @@
 from types import SimpleNamespace
 
 from tautolog.core.controller.controller import not_controller
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.api_keys import ELECT_LEADERS, ENVELOPE
-from tautolog.core.messages.elect_leaders import ElectLeadersRequest, ElectLeadersResponse
-from tautolog.core.node import CONTROLLERS, Call, Peer, Request
-from tautolog.net.envelopes import opened, unwrap, wrap
+from tautolog.core.runtime.node import CONTROLLERS, Call, Peer, Request
+from tautolog.net.server.envelopes import opened, unwrap, wrap
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.api_keys import ELECT_LEADERS, ENVELOPE
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest, ElectLeadersResponse
 
 
 def test_version_without_an_error_code_gets_the_error_in_the_envelope():

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from tautolog.net.system import REAL
+from tautolog.net.disk.system import REAL
 
 F_FULLFSYNC = 51
 

@@ -5,9 +5,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from tautolog.core.node import Peer, Request
-from tautolog.net import meter
-from tautolog.net.answers import OpenRequest
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.net.monitor import meter
+from tautolog.net.server.answers import OpenRequest
 
 PRODUCE, FETCH = 0, 1
 

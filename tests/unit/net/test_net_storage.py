@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 
 from support import power
-from tautolog.core.ports import StorageError, StorageFull, SyncFailed
-from tautolog.core.records.crc32c import crc32c
-from tautolog.net import storage as storage_module
-from tautolog.net.directory import Refused, claim, joined, kept_data, stopped_cleanly
-from tautolog.net.storage import FileStorage
-from tautolog.net.system import REAL
-from tautolog.net.unsynced import SYNC_THREADS
+from tautolog.core.runtime.ports import StorageError, StorageFull, SyncFailed
+from tautolog.net.disk import storage as storage_module
+from tautolog.net.disk.directory import Refused, claim, joined, kept_data, stopped_cleanly
+from tautolog.net.disk.storage import FileStorage
+from tautolog.net.disk.system import REAL
+from tautolog.net.disk.unsynced import SYNC_THREADS
+from tautolog.protocol.records.crc32c import crc32c
 
 
 @pytest.fixture

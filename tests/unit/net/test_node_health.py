@@ -5,23 +5,23 @@ from pathlib import Path
 
 from support.cluster_world import ClusterWorld
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.messages.alter_partition_reassignments import (
+from tautolog.net.monitor import health
+from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
     ReassignableTopic,
 )
-from tautolog.core.messages.create_topics import (
+from tautolog.protocol.messages.create_topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
     CreatableTopicConfig,
     CreateTopicsRequest,
 )
-from tautolog.core.messages.incremental_alter_configs import (
+from tautolog.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
-from tautolog.net import health
 
 
 def cluster():

@@ -6,10 +6,10 @@ import os
 import pytest
 
 from support.sim_lab import Lab
-from tautolog.core.ports import StorageFull
-from tautolog.net.directory import RESERVE
-from tautolog.net.reserve import ReservingStorage
-from tautolog.net.system import REAL
+from tautolog.core.runtime.ports import StorageFull
+from tautolog.net.disk.directory import RESERVE
+from tautolog.net.disk.reserve import ReservingStorage
+from tautolog.net.disk.system import REAL
 from tautolog.sim.disk import SimDisk
 
 SIZE = 1 << 20

@@ -10,10 +10,10 @@ import pytest
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.segment import LOG, file_name
 from tautolog.core.partition.folders import DELETED, folder_of
-from tautolog.net import inventory
-from tautolog.net.directory import LAST_RUN, claim, joined, kept_data, stopped_cleanly
-from tautolog.net.storage import FileStorage
-from tautolog.net.system import REAL
+from tautolog.net.disk import inventory
+from tautolog.net.disk.directory import LAST_RUN, claim, joined, kept_data, stopped_cleanly
+from tautolog.net.disk.storage import FileStorage
+from tautolog.net.disk.system import REAL
 
 FOLDER = folder_of("orders", bytes(16), 0)
 POINT = Checkpoint(recovery_point=30, segment=20, position=700)

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tautolog.core.ports import StorageError
-from tautolog.net.overlay import Overlay
-from tautolog.net.storage import FileStorage
+from tautolog.core.runtime.ports import StorageError
+from tautolog.net.disk.overlay import Overlay
+from tautolog.net.disk.storage import FileStorage
 from tautolog.sim.disk import SimDisk
 
 STORAGES = {

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from tautolog.core.ports import StorageError, StorageFull, SyncFailed
+from tautolog.core.runtime.ports import StorageError, StorageFull, SyncFailed
 from tautolog.sim.disk import SECTOR, SimDisk
 
 

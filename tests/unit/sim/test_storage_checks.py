@@ -4,9 +4,9 @@ import pytest
 
 from support.sim_lab import BROKER, Lab
 from tautolog.core.errors import InvariantBroken
-from tautolog.net import directory, storage
-from tautolog.net.storage import FileStorage
-from tautolog.net.unsynced import Unsynced
+from tautolog.net.disk import directory, storage
+from tautolog.net.disk.storage import FileStorage
+from tautolog.net.disk.unsynced import Unsynced
 from tautolog.sim import server_process
 from tautolog.sim.disk import ROOT, SimDisk
 from tautolog.sim.process import NodeFailed

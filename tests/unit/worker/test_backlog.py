@@ -10,14 +10,14 @@ from types import SimpleNamespace
 import pytest
 from aiokafka import TopicPartition
 
-from tautolog.core.records import codecs
-from tautolog.core.records.batch import parse
-from tautolog.core.records.codecs import Codec, packed
-from tautolog.core.records.control import ControlType, EndMarker, build_end_marker
-from tautolog.core.records.crc32c import crc32c
-from tautolog.core.records.record import Record, build
-from tautolog.worker.backlog import Backlog, DamagedError
-from tautolog.worker.memory import Budget
+from tautolog.protocol.records import codecs
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.codecs import Codec, packed
+from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker
+from tautolog.protocol.records.crc32c import crc32c
+from tautolog.protocol.records.record import Record, build
+from tautolog.worker.reading.backlog import Backlog, DamagedError
+from tautolog.worker.reading.memory import Budget
 
 PLENTY = 10**9
 

@@ -9,12 +9,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tautolog.cli import work_status
-from tautolog.worker import Message, UsageError, Worker, running, times
+from tautolog.cli.workers import work_status
+from tautolog.worker import Message, UsageError, Worker, running
 from tautolog.worker.delay import envelope, schedule
 from tautolog.worker.delay.topics import names_of
+from tautolog.worker.handling import times
 from tautolog.worker.message import is_topic_name
-from tautolog.worker.metrics import Metrics
+from tautolog.worker.monitoring.metrics import Metrics
 from tautolog.worker.store import WorkerStatus
 from tautolog.worker.worker import options_of
 

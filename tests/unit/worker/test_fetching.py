@@ -8,18 +8,18 @@ from types import SimpleNamespace
 import pytest
 from aiokafka import TopicPartition
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.fetch import FetchResponse
-from tautolog.core.messages.offset_for_leader_epoch import (
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.fetch import FetchResponse
+from tautolog.protocol.messages.offset_for_leader_epoch import (
     EpochEndOffset,
     OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
 )
 from tautolog.worker import Worker, settings
-from tautolog.worker.backlog import Backlog
-from tautolog.worker.cluster import Cluster, Leader, Topic
-from tautolog.worker.counters import Counters
-from tautolog.worker.fetching import Fetcher, Reactions, Source
+from tautolog.worker.connections.cluster import Cluster, Leader, Topic
+from tautolog.worker.monitoring.counters import Counters
+from tautolog.worker.reading.backlog import Backlog
+from tautolog.worker.reading.fetching import Fetcher, Reactions, Source
 from tautolog.worker.store import Known
 from tautolog.worker.worker import options_of
 

@@ -6,7 +6,7 @@ import pytest
 
 from tautolog.worker import Message
 from tautolog.worker.message import checked_record
-from tautolog.worker.sending import add_ids
+from tautolog.worker.sending.sending import add_ids
 
 
 def ids(values=(b"1",), *, group="shop", topic="invoices", key=None, headers=(), **message):

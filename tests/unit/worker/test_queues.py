@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, namedtuple
 from types import SimpleNamespace
 
-from tautolog.worker.queues import queue_for
+from tautolog.worker.handling.queues import queue_for
 
 Topic = namedtuple("Topic", "topic priority processes", defaults=[0, None])  # noqa: PYI024  # a stand-in
 

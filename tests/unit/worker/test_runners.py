@@ -7,7 +7,7 @@ import types
 
 import pytest
 
-from tautolog.worker.runners import Runners
+from tautolog.worker.handling.runners import Runners
 
 COUNT = 4
 

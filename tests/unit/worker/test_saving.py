@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 from aiokafka import TopicPartition
 
-from tautolog.worker.assigned import Assigned
-from tautolog.worker.saving import Saver
+from tautolog.worker.group.assigned import Assigned
+from tautolog.worker.group.saving import Saver
 from tautolog.worker.store import Known
 
 

@@ -12,16 +12,16 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import Any, Final
 
-from tautolog.campaign.checks.observer import Asked, Node, Observer, Replica, Rule, around
 from tautolog.campaign.healing.ledger import Ledger
-from tautolog.core.messages.begin_quorum_epoch import BeginQuorumEpochRequest
-from tautolog.core.messages.broker_registration import BrokerRegistrationRequest
-from tautolog.core.messages.fetch import FetchRequest
-from tautolog.core.messages.vote import VoteRequest
 from tautolog.core.metadata.records import NO_LEADER, PartitionChangeRecord
-from tautolog.core.node import FOUNDING_MARK
-from tautolog.core.ports import Instant
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.node import FOUNDING_MARK
+from tautolog.core.runtime.ports import Instant
+from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule, around
+from tautolog.protocol.messages.begin_quorum_epoch import BeginQuorumEpochRequest
+from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest
+from tautolog.protocol.messages.fetch import FetchRequest
+from tautolog.protocol.messages.vote import VoteRequest
+from tautolog.protocol.topic_partition import TopicIdPartition
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.process import State
 from tautolog.sim.server_process import ServerProcess

@@ -22,9 +22,9 @@ from tautolog.campaign.healing.workload import Healing
 from tautolog.campaign.swarm.health import errors
 from tautolog.core.log import aside
 from tautolog.core.partition.partition import Partition
-from tautolog.core.ports import StorageError
-from tautolog.net import health
-from tautolog.net.node import Fsync
+from tautolog.core.runtime.ports import StorageError
+from tautolog.net.monitor import health
+from tautolog.net.server.node import Fsync
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.steps import BrokenInvariant

@@ -11,10 +11,10 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
-from tautolog.campaign.checks.logs import Entry
-from tautolog.campaign.checks.observer import Node, Observer, Replica, Rule, around
 from tautolog.core.metadata.names import INTERNAL
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.invariants.logs import Entry
+from tautolog.invariants.observer import Node, Observer, Replica, Rule, around
+from tautolog.protocol.topic_partition import TopicIdPartition
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.world import World
 

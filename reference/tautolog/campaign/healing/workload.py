@@ -10,11 +10,6 @@ from functools import partial
 from typing import Final
 
 from tautolog.campaign.applications import FILLER, Application, SendingApplication, SendingHabits, SharedState
-from tautolog.campaign.checks.appends import Appends, Checksums, FlushedRecords
-from tautolog.campaign.checks.cleanup import Recovery, Retention
-from tautolog.campaign.checks.observer import Observer
-from tautolog.campaign.checks.producers import Sequences
-from tautolog.campaign.checks.setting_aside import SettingAside
 from tautolog.campaign.healing.brakes import Clones, Foundings, Successors
 from tautolog.campaign.healing.faults import draw_mistakes
 from tautolog.campaign.healing.ledger import Ledger
@@ -22,7 +17,12 @@ from tautolog.campaign.swarm.clients import Swarm
 from tautolog.campaign.swarm.features import Feature, Mix
 from tautolog.campaign.transactional import COPIED
 from tautolog.core.broker import Broker
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.invariants.log.appends import Appends, Checksums, FlushedRecords
+from tautolog.invariants.log.cleanup import Recovery, Retention
+from tautolog.invariants.log.producers import Sequences
+from tautolog.invariants.log.setting_aside import SettingAside
+from tautolog.invariants.observer import Observer
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.producer import Producer

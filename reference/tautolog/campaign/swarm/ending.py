@@ -40,17 +40,17 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.configs.throttles import RATES
 from tautolog.core.groups.group import Group
 from tautolog.core.log.aside import Entry
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.alter_partition_reassignments import (
+from tautolog.core.metadata import cordons, displaced
+from tautolog.core.metadata.disks import is_offline
+from tautolog.core.metadata.image import Partition
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
     ReassignableTopic,
 )
-from tautolog.core.messages.elect_leaders import ElectLeadersRequest
-from tautolog.core.metadata import cordons, displaced
-from tautolog.core.metadata.disks import is_offline
-from tautolog.core.metadata.image import Partition
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.consumer import Consumer

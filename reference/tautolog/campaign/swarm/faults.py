@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
-from tautolog.core.journal import RELOAD_AGAIN_MS
+from tautolog.core.coordinator.journal import RELOAD_AGAIN_MS
 from tautolog.sim.choices import Stream
 from tautolog.sim.faults import FAULTS, Fault
 from tautolog.sim.work import charge_work

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Choices
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tautolog.net import health
+from tautolog.net.monitor import health
 from tautolog.sim.server_process import ServerProcess
 
 

@@ -252,6 +252,10 @@ def limits(choices: Choices, mix: Mix) -> dict[str, int]:
     return chosen
 
 
+_FOLDERS: Final = {"slices": "runtime.", "queues": "runtime.", "timers": "runtime.", "journal": "coordinator."}
+"""The name of a limit is in the history and chooses its random stream, so it stays when its module moves."""
+
+
 @contextmanager
 def replaced(constants: Mapping[str, int]) -> Iterator[None]:
     """Replace constants of the core for the whole process. They are no configs, because no user should change them."""
@@ -259,5 +263,5 @@ def replaced(constants: Mapping[str, int]) -> Iterator[None]:
     api.handlers(for_nodes=True)
     with ExitStack() as stack:
         for name, value in constants.items():
-            stack.enter_context(patch(f"tautolog.core.{name}", value))
+            stack.enter_context(patch(f"tautolog.core.{_FOLDERS.get(name.split('.')[0], '')}{name}", value))
         yield

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from tautolog.campaign.checks.tiering import objects_of, published
 from tautolog.campaign.swarm.features import Feature, Mix
 from tautolog.core.broker import Broker
 from tautolog.core.remote import claims, keys
+from tautolog.invariants.log.tiering import objects_of, published
 from tautolog.sim.choices import Stream
 from tautolog.sim.faults import FAULTS, Fault
 from tautolog.sim.object_store import SimStore

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from tautolog.campaign.swarm.features import Mix
-from tautolog.net.node import Fsync
+from tautolog.net.server.node import Fsync
 from tautolog.sim.faults import Fault
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World

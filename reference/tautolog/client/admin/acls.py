@@ -9,11 +9,6 @@ from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
 from tautolog.client.link import ask_any
 from tautolog.client.protocol import Api
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
-from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
-from tautolog.core.messages.describe_acls import DescribeAclsRequest
 from tautolog.core.metadata.acls import (
     ANY,
     Acl,
@@ -23,6 +18,11 @@ from tautolog.core.metadata.acls import (
     Permission,
     ResourceType,
 )
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.create_acls import AclCreation, CreateAclsRequest
+from tautolog.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
+from tautolog.protocol.messages.describe_acls import DescribeAclsRequest
 
 DESCRIBE_ACLS: Final = Api(api_keys.DESCRIBE_ACLS, 1, 3)
 CREATE_ACLS: Final = Api(api_keys.CREATE_ACLS, 1, 3)

@@ -11,12 +11,12 @@ from tautolog.client.errors import Failed
 from tautolog.client.link import Link
 from tautolog.client.protocol import Api
 from tautolog.client.reading import partitions
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.unregister_broker import UnregisterBrokerRequest
+from tautolog.common.text import count
 from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.quorum.standing import SILENT_MS, Quorum
-from tautolog.text import count
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
 
 UNREGISTER_BROKER: Final = Api(api_keys.UNREGISTER_BROKER, 0, 0)
 

@@ -8,10 +8,10 @@ from typing import Final, NamedTuple, TypeAlias
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link
 from tautolog.client.protocol import Api
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages import incremental_alter_configs as alter
-from tautolog.core.messages.describe_configs import (
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages import incremental_alter_configs as alter
+from tautolog.protocol.messages.describe_configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
     DescribeConfigsResult,

@@ -8,8 +8,8 @@ from typing import Final
 from tautolog.client.admin import configs
 from tautolog.client.link import Link
 from tautolog.client.protocol import Api
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.describe_log_dirs import DescribeLogDirsRequest
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 
 DESCRIBE_CORDONS: Final = Api(api_keys.DESCRIBE_LOG_DIRS, 5, 5)
 CONFIG: Final = "cordoned.log.dirs"

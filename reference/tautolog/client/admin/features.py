@@ -7,9 +7,9 @@ from typing import Final
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import ANSWER_MS, Link
 from tautolog.client.protocol import Api
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
-from tautolog.core.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from tautolog.protocol.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
 
 API_VERSIONS: Final = Api(api_keys.API_VERSIONS, 3, 4)
 UPDATE_FEATURES: Final = Api(api_keys.UPDATE_FEATURES, 1, 2)

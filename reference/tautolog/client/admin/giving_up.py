@@ -17,8 +17,8 @@ from tautolog.client.errors import Failed
 from tautolog.client.link import Link
 from tautolog.client.reading import own_problems, partitions
 from tautolog.client.reading.partitions import Partition, View
-from tautolog.core.problems import LOST
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.problems import LOST
+from tautolog.protocol.topic_partition import TopicPartition
 
 WAIT_SECONDS: Final = 10
 PAUSE_SECONDS: Final = 0.1

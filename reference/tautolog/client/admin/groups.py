@@ -13,10 +13,10 @@ from tautolog.client.link import Link
 from tautolog.client.positions import Position
 from tautolog.client.protocol import LATEST, Api
 from tautolog.client.reading import groups, partitions
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_share_group_offsets as share
-from tautolog.core.messages import api_keys
-from tautolog.text import count
+from tautolog.common.text import count
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_share_group_offsets as share
+from tautolog.protocol.messages import api_keys
 
 if TYPE_CHECKING:
     from kafka import KafkaAdminClient, TopicPartition

@@ -23,10 +23,10 @@ from tautolog.client.errors import Failed
 from tautolog.client.link import Link, Unanswered
 from tautolog.client.reading import partitions
 from tautolog.client.reading.partitions import NOBODY
+from tautolog.common.text import count
 from tautolog.core.free_space import FreeSpace
 from tautolog.core.metadata.acls import ResourceType
-from tautolog.core.topic_partition import TopicPartition
-from tautolog.text import count
+from tautolog.protocol.topic_partition import TopicPartition
 
 AT_ONCE: Final = 50
 """The default number of partitions that are copied at the same time."""

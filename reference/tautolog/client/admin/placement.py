@@ -20,7 +20,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from typing import NamedTuple, TypeAlias
 
 from tautolog.core.free_space import FreeSpace
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.topic_partition import TopicPartition
 
 Assignment: TypeAlias = Mapping[TopicPartition, Sequence[int]]
 Racks: TypeAlias = Mapping[int, str | None]

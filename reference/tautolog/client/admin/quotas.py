@@ -9,10 +9,10 @@ from tautolog.client.cluster import Cluster
 from tautolog.client.errors import InvalidInput
 from tautolog.client.link import ask_any
 from tautolog.client.protocol import Api
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_client_quotas as alter
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.describe_client_quotas import DescribeClientQuotasRequest
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_client_quotas as alter
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.describe_client_quotas import DescribeClientQuotasRequest
 
 DESCRIBE_QUOTAS: Final = Api(api_keys.DESCRIBE_CLIENT_QUOTAS, 0, 1)
 ALTER_QUOTAS: Final = Api(api_keys.ALTER_CLIENT_QUOTAS, 0, 1)

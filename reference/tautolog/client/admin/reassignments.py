@@ -10,12 +10,12 @@ from tautolog.client.errors import Failed
 from tautolog.client.link import CHANGE_MS, Link
 from tautolog.client.protocol import Api
 from tautolog.client.reading.partitions import in_requests
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_partition_reassignments as alter
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
-from tautolog.core.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_partition_reassignments as alter
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
+from tautolog.protocol.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
+from tautolog.protocol.topic_partition import TopicPartition
 
 LIST_REASSIGNMENTS: Final = Api(api_keys.LIST_PARTITION_REASSIGNMENTS, 0, 0)
 ALTER_REASSIGNMENTS: Final = Api(api_keys.ALTER_PARTITION_REASSIGNMENTS, 0, 1)

@@ -6,9 +6,9 @@ from collections.abc import Collection, Iterator, Mapping
 
 from tautolog.client.admin.placement import Move, new_replicas
 from tautolog.client.reading.partitions import NOBODY
+from tautolog.common.text import size
 from tautolog.core.free_space import FreeSpace
-from tautolog.core.topic_partition import TopicPartition
-from tautolog.text import size
+from tautolog.protocol.topic_partition import TopicPartition
 
 
 def lack_of_space(space: FreeSpace) -> Iterator[str]:

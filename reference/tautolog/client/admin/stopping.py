@@ -19,9 +19,9 @@ from tautolog.client.health import Problem, Severity
 from tautolog.client.link import Link, Unanswered, Unsupported, connect
 from tautolog.client.reading import partitions, quorum
 from tautolog.client.reading.partitions import NOBODY, Partition
+from tautolog.common.text import count
 from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.quorum.standing import Quorum, majority
-from tautolog.text import count
 
 LASTING = frozenset({"only-replicas", "too-few-voters", "not-checked"})
 """These kinds do not end by themselves, so waiting for them is useless."""

@@ -13,6 +13,7 @@ from tautolog.client.admin import acls, configs, quotas, users
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import CHANGE_MS, connect
+from tautolog.common.text import count
 from tautolog.core.metadata import names
 from tautolog.core.metadata.acls import (
     ALL_USERS,
@@ -25,8 +26,7 @@ from tautolog.core.metadata.acls import (
     Permission,
     ResourceType,
 )
-from tautolog.core.security import scram
-from tautolog.text import count
+from tautolog.protocol import scram
 
 QUOTAS: Final = {
     "producer_byte_rate": 10 << 20,

@@ -10,7 +10,7 @@ from tautolog.client.cluster import Cluster, error_in, with_retries
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import connect
 from tautolog.client.reading.partitions import remote_sizes, sizes
-from tautolog.core.errors import ErrorCode
+from tautolog.protocol.errors import ErrorCode
 
 if TYPE_CHECKING:
     from kafka import KafkaAdminClient

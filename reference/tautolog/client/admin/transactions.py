@@ -19,17 +19,17 @@ from tautolog.client.link import Link
 from tautolog.client.protocol import LATEST, Api
 from tautolog.client.reading import partitions
 from tautolog.client.reading.partitions import AT_ONCE, NOBODY
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages import write_txn_markers as markers
-from tautolog.core.messages.describe_producers import DescribeProducersRequest, TopicRequest
-from tautolog.core.messages.describe_transactions import DescribeTransactionsRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.list_transactions import ListTransactionsRequest
 from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages import write_txn_markers as markers
+from tautolog.protocol.messages.describe_producers import DescribeProducersRequest, TopicRequest
+from tautolog.protocol.messages.describe_transactions import DescribeTransactionsRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.list_transactions import ListTransactionsRequest
+from tautolog.protocol.topic_partition import TopicPartition
 
 LIST_TRANSACTIONS: Final = Api(api_keys.LIST_TRANSACTIONS, 0, 0)
 DESCRIBE_PRODUCERS: Final = Api(api_keys.DESCRIBE_PRODUCERS, 0, 0)

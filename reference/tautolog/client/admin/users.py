@@ -10,14 +10,14 @@ from typing import Any, Final
 from tautolog.client.errors import Failed
 from tautolog.client.link import FIRST, Link
 from tautolog.client.protocol import Api
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.alter_user_scram_credentials import (
+from tautolog.protocol import scram
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     ScramCredentialDeletion,
     ScramCredentialUpsertion,
 )
-from tautolog.core.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
-from tautolog.core.security import scram
+from tautolog.protocol.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
 
 DESCRIBE_USERS: Final = Api(api_keys.DESCRIBE_USER_SCRAM_CREDENTIALS, 0, 0)
 ALTER_USERS: Final = Api(api_keys.ALTER_USER_SCRAM_CREDENTIALS, 0, 0)

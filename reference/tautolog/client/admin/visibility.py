@@ -14,12 +14,12 @@ from tautolog.client.admin.acls import DESCRIBE_ACLS
 from tautolog.client.link import Link, Unsupported
 from tautolog.client.protocol import METADATA, Api
 from tautolog.client.reading.partitions import AT_ONCE
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.describe_acls import DescribeAclsRequest
-from tautolog.core.messages.describe_transactions import DescribeTransactionsRequest
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.core.metadata.acls import ANY, WILDCARD, PatternType, ResourceType
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.describe_acls import DescribeAclsRequest
+from tautolog.protocol.messages.describe_transactions import DescribeTransactionsRequest
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 DESCRIBE_TRANSACTIONS: Final = Api(api_keys.DESCRIBE_TRANSACTIONS, 0, 0)
 _NOUNS: Final = {ResourceType.TOPIC: "topics", ResourceType.TRANSACTIONAL_ID: "transactional ids"}

@@ -15,14 +15,14 @@ from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import ANSWER_MS, Link, Unanswered, Unsupported
 from tautolog.client.protocol import Api
 from tautolog.client.reading import quorum
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.add_raft_voter import AddRaftVoterRequest, Listener
-from tautolog.core.messages.remove_raft_voter import RemoveRaftVoterRequest
 from tautolog.core.quorum import standing
 from tautolog.core.quorum.standing import Member, Quorum, State
 from tautolog.net.addresses import join
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.add_raft_voter import AddRaftVoterRequest, Listener
+from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
 
 ADD_VOTER: Final = Api(api_keys.ADD_RAFT_VOTER, 0, 1)
 REMOVE_VOTER: Final = Api(api_keys.REMOVE_RAFT_VOTER, 0, 0)

@@ -13,7 +13,7 @@ from tautolog.client.dead_letter import DeadLetter
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.fetching import Fetcher, Gaps
-from tautolog.text import count
+from tautolog.common.text import count
 
 
 @frozen

@@ -17,11 +17,11 @@ from tautolog.client.errors import ClientError, Failed, InvalidInput, Warn
 from tautolog.client.link import Link, Unanswered, Unsupported
 from tautolog.client.protocol import EARLIEST, FETCH_BY_NAME
 from tautolog.client.reading import partitions
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
-from tautolog.core.records.batch import MAGIC, check, parse
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Record, batch_records
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
+from tautolog.protocol.records.batch import MAGIC, check, parse
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import Record, batch_records
 
 FETCH_BYTES, PARTITION_BYTES = 16 << 20, 1 << 20
 POLL_MS: Final = 500

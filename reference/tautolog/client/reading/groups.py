@@ -9,18 +9,18 @@ import attrs
 
 from tautolog.client.link import Link
 from tautolog.client.protocol import Api
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.subscription import read_assignment
-from tautolog.core.messages import api_keys
-from tautolog.core.messages import describe_share_group_offsets as share
-from tautolog.core.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
-from tautolog.core.messages.list_groups import ListGroupsRequest
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest
-from tautolog.core.messages.share_group_describe import ShareGroupDescribeRequest
-from tautolog.core.messages.streams_group_describe import StreamsGroupDescribeRequest
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages import describe_share_group_offsets as share
+from tautolog.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.messages.list_groups import ListGroupsRequest
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest
+from tautolog.protocol.messages.share_group_describe import ShareGroupDescribeRequest
+from tautolog.protocol.messages.streams_group_describe import StreamsGroupDescribeRequest
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.topic_partition import TopicPartition
 
 LIST_GROUPS: Final = Api(api_keys.LIST_GROUPS, 0, 5)
 OFFSET_FETCH: Final = Api(api_keys.OFFSET_FETCH, 2, 7)

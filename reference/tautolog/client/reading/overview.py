@@ -22,8 +22,8 @@ from tautolog.client.link import Link, connect
 from tautolog.client.protocol import EARLIEST, LATEST
 from tautolog.client.reading import groups, partitions
 from tautolog.client.reading.partitions import NOBODY, View
-from tautolog.core.topic_partition import TopicPartition
-from tautolog.text import count
+from tautolog.common.text import count
+from tautolog.protocol.topic_partition import TopicPartition
 
 Row = dict[str, Any]
 Key = TypeVar("Key", bound=Hashable)

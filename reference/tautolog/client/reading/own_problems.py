@@ -1,4 +1,4 @@
-"""Asks brokers for the problems that only they can see (`tautolog.core.problems`). Other Kafkas and older releases report none."""
+"""Asks brokers for the problems that only they can see (`tautolog.core.runtime.problems`). Other Kafkas and older releases report none."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from tautolog.client.admin.configs import BROKER, DESCRIBE_CONFIGS
 from tautolog.client.cluster import BROKEN
 from tautolog.client.link import Link
 from tautolog.client.reading.partitions import View
-from tautolog.core import problems
-from tautolog.core.messages.describe_configs import (
+from tautolog.common.text import escaped
+from tautolog.core.runtime import problems
+from tautolog.protocol.messages.describe_configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
     DescribeConfigsResponse,
 )
-from tautolog.core.topic_partition import TopicPartition
-from tautolog.text import escaped
+from tautolog.protocol.topic_partition import TopicPartition
 
 FENCED_ANSWER_MS: Final = 500
 """A fenced broker may say why it is fenced. But it is reported anyway, and it often hangs, so its answer is not worth a long wait."""

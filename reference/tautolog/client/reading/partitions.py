@@ -10,17 +10,17 @@ import attrs
 from tautolog.client.admin.configs import BROKER, DESCRIBE_CONFIGS
 from tautolog.client.link import Link, Unanswered, Unsupported
 from tautolog.client.protocol import LATEST, LIST_OFFSETS, Api
-from tautolog.core.errors import ErrorCode
 from tautolog.core.free_space import FreeSpace, sizes_of
-from tautolog.core.messages import api_keys
-from tautolog.core.messages import describe_quorum as quorum
-from tautolog.core.messages.describe_cluster import DescribeClusterRequest
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.describe_log_dirs import DescribeLogDirsRequest
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.metadata import MetadataResponse
 from tautolog.core.remote import sizes as remote
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages import describe_quorum as quorum
+from tautolog.protocol.messages.describe_cluster import DescribeClusterRequest
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.metadata import MetadataResponse
+from tautolog.protocol.topic_partition import TopicPartition
 
 DESCRIBE_LOG_DIRS: Final = Api(api_keys.DESCRIBE_LOG_DIRS, 1, 4)
 DESCRIBE_QUORUM: Final = Api(api_keys.DESCRIBE_QUORUM, 0, 1)

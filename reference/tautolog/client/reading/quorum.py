@@ -8,11 +8,11 @@ from typing import Final
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link, Unanswered
 from tautolog.client.protocol import Api
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages import describe_quorum as messages
 from tautolog.core.metadata.names import METADATA_TOPIC
 from tautolog.core.quorum.standing import Quorum, of_answer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages import describe_quorum as messages
 
 DESCRIBE_QUORUM: Final = Api(api_keys.DESCRIBE_QUORUM, 1, 2)
 """Version 1 is the first with the times of fetches, and version 2 has the directories and the addresses."""

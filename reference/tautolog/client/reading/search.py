@@ -24,11 +24,11 @@ from tautolog.client.protocol import EARLIEST, FETCH_BY_NAME, LATEST
 from tautolog.client.reading import partitions
 from tautolog.client.schemas.decoder import Decoded, Decoder
 from tautolog.client.schemas.registry import RegistryFailed, Undecodable
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
-from tautolog.core.records.batch import Batch
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Record, batch_records
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
+from tautolog.protocol.records.batch import Batch
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import Record, batch_records
 
 PAGE: Final = 50
 SECONDS: Final = 3.0

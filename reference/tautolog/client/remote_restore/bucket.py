@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Final, TypeVar
 
 from tautolog.client.errors import Failed, InvalidInput
-from tautolog.core.store_calls import Delete, Get, ListFolders, ListObjects, Put, StoredObject, StoreRequest
+from tautolog.core.runtime.store_calls import Delete, Get, ListFolders, ListObjects, Put, StoredObject, StoreRequest
 from tautolog.net.stores.link import Link, size_of
 from tautolog.net.stores.opening import open_store
 from tautolog.net.stores.store import StoreError

@@ -16,11 +16,11 @@ from typing import Final
 from tautolog.client.remote_restore.bucket import Bucket, for_each
 from tautolog.client.remote_restore.description import Description, loss
 from tautolog.core.log.producers import ProducerStates
-from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote import keys
 from tautolog.core.remote.objects import Chunk, decode_index, encode_published
 from tautolog.core.remote.segments import RemoteLog, RemoteSegment
-from tautolog.core.store_calls import MOST_OBJECT_BYTES
+from tautolog.core.runtime.store_calls import MOST_OBJECT_BYTES
+from tautolog.protocol.records.errors import RecordsError
 
 _NO_PRODUCERS: Final = bytes(ProducerStates().encode())
 

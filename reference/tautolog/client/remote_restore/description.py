@@ -20,11 +20,11 @@ from typing import Final, NamedTuple
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.remote_restore.bucket import Bucket, for_each
 from tautolog.core.configs.tiering import ENABLE
-from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote import keys
 from tautolog.core.remote.objects import State, decode_published, decode_state
 from tautolog.core.remote.segments import RemoteLog, RemoteSegment
-from tautolog.core.store_calls import StoredObject
+from tautolog.core.runtime.store_calls import StoredObject
+from tautolog.protocol.records.errors import RecordsError
 
 NO_END: Final = 2**63 - 1
 ATTEMPTS: Final = 10

@@ -17,17 +17,17 @@ from tautolog.client.protocol import Api
 from tautolog.client.remote_restore import copying
 from tautolog.client.remote_restore.bucket import Bucket
 from tautolog.client.remote_restore.description import Description
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.create_topics import (
+from tautolog.core.remote import keys, restores
+from tautolog.core.remote.restores import NOTE
+from tautolog.core.runtime.store_calls import URL
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.create_topics import (
     CreatableTopic,
     CreatableTopicConfig,
     CreatableTopicResult,
     CreateTopicsRequest,
 )
-from tautolog.core.remote import keys, restores
-from tautolog.core.remote.restores import NOTE
-from tautolog.core.store_calls import URL
 
 CREATE_TOPICS: Final = Api(api_keys.CREATE_TOPICS, 7, 7)
 

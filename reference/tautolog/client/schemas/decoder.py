@@ -28,8 +28,8 @@ from uuid import UUID
 
 from tautolog.client.errors import InvalidInput
 from tautolog.client.schemas.registry import Registry, RegistryFailed, Schema, Undecodable, UnknownSchema
-from tautolog.extras import how_to_install
-from tautolog.text import json_text
+from tautolog.common.extras import how_to_install
+from tautolog.common.text import json_text
 
 MOST_SCHEMAS: Final = 1000
 REFUSAL_SECONDS: Final = 10.0

@@ -22,9 +22,9 @@ from typing import NamedTuple, TypeAlias
 from tautolog.core.api._lists import Handle as Handle  # its users import it from here
 from tautolog.core.api._lists import merging
 from tautolog.core.controller.controller import not_controller
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages._base import Message
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import Message
 
 SHARE_STATES = (
     "initialize_share_group_state",
@@ -220,5 +220,5 @@ def refused(key: int, *, forwarded: bool) -> Message | ErrorCode | None:
     handler = _handlers(CONTROLLER + OF_CONTROLLER + (CONFIG_CHANGES if forwarded else ())).get(key)
     if handler is None:
         return None
-    module = import_module(f"tautolog.core.messages.{handler.name}")
+    module = import_module(f"tautolog.protocol.messages.{handler.name}")
     return not_controller(getattr(module, handler.name.title().replace("_", "") + "Response"))

@@ -7,12 +7,12 @@ from functools import partial
 from itertools import accumulate
 from typing import Final, TypeAlias
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.produce import PartitionProduceResponse, ProduceRequest, ProduceResponse
-from tautolog.core.node import FirstReplies, Request
 from tautolog.core.partition.partition import Partition
+from tautolog.core.runtime.node import FirstReplies, Request
+from tautolog.core.runtime.timers import Timer
 from tautolog.core.services import Services
-from tautolog.core.timers import Timer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.produce import PartitionProduceResponse, ProduceRequest, ProduceResponse
 
 ALL: Final = -1
 """The value of `acks=all`."""

@@ -5,8 +5,6 @@ from __future__ import annotations
 from typing import Any, Final
 
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Message
 from tautolog.core.metadata.acls import (
     ANY,
     MATCH,
@@ -18,6 +16,8 @@ from tautolog.core.metadata.acls import (
     ResourceType,
 )
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Message
 
 _RESOURCE_TYPES: Final = frozenset({ANY, *ResourceType})
 _PATTERN_TYPES: Final = frozenset({ANY, MATCH, *PatternType})

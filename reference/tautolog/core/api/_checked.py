@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Buffer
-from tautolog.core.messages.produce import ProduceRequest
+from tautolog.common.steps import ENTRY, RECORD, Steps
 from tautolog.core.partition.validation import Checked, InvalidBatch, check_quickly, reading
-from tautolog.core.records.batch import COMPRESSION_MASK, TRANSACTIONAL
 from tautolog.core.services import Services
-from tautolog.core.slices import ENTRY, RECORD
-from tautolog.core.steps import Steps
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.produce import ProduceRequest
+from tautolog.protocol.records.batch import COMPRESSION_MASK, TRANSACTIONAL
+from tautolog.protocol.topic_partition import TopicPartition
 
 MOST_REPEATS: Final = 128
 """So many batches of a request may be for a partition that it has named before."""

@@ -6,12 +6,12 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from tautolog.core.api.describe_groups import ALL_OPERATIONS
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.epoch_group import EpochGroup
-from tautolog.core.messages._base import Message
 from tautolog.core.metadata import features
-from tautolog.core.node import Request
+from tautolog.core.runtime.node import Request
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Message
 
 G = TypeVar("G", bound=EpochGroup)
 

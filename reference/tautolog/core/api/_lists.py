@@ -21,10 +21,10 @@ from itertools import chain
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
-from tautolog.core.errors import ProtocolError
-from tautolog.core.messages._base import Message
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ProtocolError
+from tautolog.protocol.messages._base import Message
 
 T = TypeVar("T")
 Handle: TypeAlias = Callable[[Services, Peer, Request], Message | None]

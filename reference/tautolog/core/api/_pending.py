@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Generic, TypeVar
 
-from tautolog.core.messages._base import Message
-from tautolog.core.node import Request
+from tautolog.core.runtime.node import Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages._base import Message
 
 Part = TypeVar("Part")
 

@@ -14,22 +14,22 @@ from tautolog.core.configs.tiering import ENABLE, is_true
 from tautolog.core.controller import creation, restoring
 from tautolog.core.controller.controller import RESERVED_IDS, not_controller
 from tautolog.core.controller.creation import THROTTLED, Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.messages.create_topics import (
+from tautolog.core.metadata import displaced
+from tautolog.core.metadata.records import MetadataRecord, encode
+from tautolog.core.remote import keys, restores
+from tautolog.core.runtime.node import Durable, Peer, Request
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.store_calls import NotFound, StoreFailure
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.create_topics import (
     CreatableTopic,
     CreatableTopicResult,
     CreateTopicsRequest,
     CreateTopicsResponse,
 )
-from tautolog.core.metadata import displaced
-from tautolog.core.metadata.records import MetadataRecord, encode
-from tautolog.core.node import Durable, Peer, Request
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.remote import keys, restores
-from tautolog.core.services import Services
-from tautolog.core.slices import Work
-from tautolog.core.store_calls import NotFound, StoreFailure
+from tautolog.protocol.records.errors import RecordsError
 
 READ_MS: Final = 20_000
 

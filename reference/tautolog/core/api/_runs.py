@@ -1,6 +1,6 @@
 """Decides how many pipelined Produce requests are one *run*, which the broker handles in one step.
 
-A run looks like one request with all their batches (`tautolog.wire.runs`). A few rules are about a request and not about a batch. A
+A run looks like one request with all their batches (`tautolog.protocol.runs`). A few rules are about a request and not about a batch. A
 run ends where such a rule could give another result for it than for its single requests.
 """
 
@@ -11,10 +11,10 @@ from itertools import accumulate
 
 from tautolog.core.api._checked import is_transactional, survey
 from tautolog.core.api._verified import continues_transaction
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest
-from tautolog.core.node import CONTROLLERS, Peer, Request
 from tautolog.core.quotas import PRODUCED
+from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest
 
 
 def run_length(broker: Services, peer: Peer, request: Request) -> int:

@@ -7,12 +7,12 @@ from operator import attrgetter
 from typing import Any, Final
 
 from tautolog.core.api._lists import Level, once
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Message
-from tautolog.core.node import Request
+from tautolog.core.runtime.node import Request
 from tautolog.core.services import Services
 from tautolog.core.share.batches import name_of
 from tautolog.core.share.records import Key
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Message
 
 MOST_PARTITIONS: Final = 1000
 """In one request. The work for each of them grows with the group id. The brokers themselves name one."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import accumulate
 
-from tautolog.core import slices
-from tautolog.core.node import Disconnect, Peer, Request
+from tautolog.core.runtime import slices
+from tautolog.core.runtime.node import Disconnect, Peer, Request
+from tautolog.core.runtime.slices import Work
 from tautolog.core.services import Services
-from tautolog.core.slices import Work
 
 
 def now_or_in_slices(broker: Services, peer: Peer, request: Request, work: Work) -> None:

@@ -10,19 +10,19 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Buffer
-from tautolog.core.messages.produce import ProduceRequest
-from tautolog.core.node import Request
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import Appended
-from tautolog.core.protections import Protection
-from tautolog.core.records.batch import Batch, parse
-from tautolog.core.records.errors import RecordsError
+from tautolog.core.runtime.node import Request
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.timers import Action
 from tautolog.core.services import Services
-from tautolog.core.timers import Action
-from tautolog.core.topic_partition import TopicPartition
 from tautolog.core.transactions.verification import Errors, Question
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.produce import ProduceRequest
+from tautolog.protocol.records.batch import Batch, parse
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.topic_partition import TopicPartition
 
 _ABORTABLE_SINCE: Final = 11
 _ADDS_SINCE: Final = 12

@@ -8,12 +8,12 @@ from __future__ import annotations
 from typing import cast
 
 from tautolog.core.api.add_partitions_to_txn import FENCED_SINCE
-from tautolog.core.errors import ErrorCode
-from tautolog.core.journal import partition_of
-from tautolog.core.messages.add_offsets_to_txn import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
+from tautolog.core.coordinator.journal import partition_of
 from tautolog.core.metadata.names import OFFSETS_TOPIC
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:

@@ -9,9 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.journal import FINAL
-from tautolog.core.messages.add_partitions_to_txn import (
+from tautolog.core.coordinator.journal import FINAL
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnPartitionResult,
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
@@ -20,9 +22,7 @@ from tautolog.core.messages.add_partitions_to_txn import (
     AddPartitionsToTxnTopicResult,
     AddPartitionsToTxnTransaction,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.topic_partition import TopicPartition
 
 FENCED_SINCE: Final = 2
 """Older versions have only INVALID_PRODUCER_EPOCH for PRODUCER_FENCED."""

@@ -5,12 +5,12 @@ If the node does not answer at the address in the request, the error is REQUEST_
 
 from __future__ import annotations
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.add_raft_voter import AddRaftVoterRequest, AddRaftVoterResponse
-from tautolog.core.node import Durable, Peer, Request
 from tautolog.core.quorum.records import VoterEndpoint
 from tautolog.core.quorum.voter_changes import Refused, add_reachable_voter, join
+from tautolog.core.runtime.node import Durable, Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.add_raft_voter import AddRaftVoterRequest, AddRaftVoterResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:

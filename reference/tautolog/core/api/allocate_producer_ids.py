@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from tautolog.core.controller.controller import PRODUCER_IDS_A_BLOCK
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.allocate_producer_ids import AllocateProducerIdsRequest, AllocateProducerIdsResponse
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest, AllocateProducerIdsResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

@@ -13,17 +13,17 @@ from collections import Counter
 
 from tautolog.core.controller.creation import MAX_RECORDS, TOO_MANY_RECORDS, Refusal
 from tautolog.core.controller.quota_changes import quota_records
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.alter_client_quotas import (
+from tautolog.core.metadata.image import Entity
+from tautolog.core.metadata.records import MetadataRecord, QuotaPart
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_client_quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasResponse,
     AlterClientQuotasResponseEntityData,
     AlterClientQuotasResponseEntryData,
 )
-from tautolog.core.metadata.image import Entity
-from tautolog.core.metadata.records import MetadataRecord, QuotaPart
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 TWICE = Refusal(ErrorCode.INVALID_REQUEST, "The request has this entity twice.")
 

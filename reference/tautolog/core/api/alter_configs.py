@@ -11,16 +11,16 @@ from typing import cast
 from tautolog.core.api.incremental_alter_configs import TWICE, tried
 from tautolog.core.controller import config_changes
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.alter_configs import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.alter_configs import (
     AlterConfigsRequest,
     AlterConfigsResource,
     AlterConfigsResourceResponse,
     AlterConfigsResponse,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> AlterConfigsResponse | None:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tautolog.core.messages.alter_partition import AlterPartitionRequest
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.alter_partition import AlterPartitionRequest
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

@@ -7,16 +7,16 @@ from __future__ import annotations
 
 from tautolog.core.controller.creation import MAX_RECORDS, TOO_MANY_RECORDS, Refusal
 from tautolog.core.controller.partitions import TopicAndIndex
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.alter_partition_reassignments import (
+from tautolog.core.metadata.names import MAX_LENGTH
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse,
     ReassignableTopicResponse,
 )
-from tautolog.core.metadata.names import MAX_LENGTH
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

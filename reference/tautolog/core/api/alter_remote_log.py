@@ -6,10 +6,10 @@ Only Tautolog has this API. With `finished_removal`, a broker says instead that 
 from __future__ import annotations
 
 from tautolog.core.controller import remote_logs
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.alter_remote_log import AlterRemoteLogRequest, AlterRemoteLogResponse
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_remote_log import AlterRemoteLogRequest, AlterRemoteLogResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

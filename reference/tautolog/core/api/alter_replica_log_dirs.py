@@ -7,15 +7,15 @@ partition without a replica on this broker gives REPLICA_NOT_AVAILABLE.
 from __future__ import annotations
 
 from tautolog.core.api.describe_log_dirs import data_directory
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.alter_replica_log_dirs import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_replica_log_dirs import (
     AlterReplicaLogDirPartitionResult,
     AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
     AlterReplicaLogDirTopicResult,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> AlterReplicaLogDirsResponse:  # noqa: ARG001  # every handler is called alike

@@ -7,19 +7,19 @@ from __future__ import annotations
 
 from typing import cast
 
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.share.states import Errors
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.messages.alter_share_group_offsets import (
+from tautolog.core.metadata import features
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.alter_share_group_offsets import (
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsResponse,
     AlterShareGroupOffsetsResponsePartition,
     AlterShareGroupOffsetsResponseTopic,
 )
-from tautolog.core.metadata import features
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

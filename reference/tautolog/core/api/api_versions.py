@@ -11,19 +11,19 @@ import re
 from typing import Final
 
 from tautolog.core import api
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.api_keys import API_VERSIONS, ENVELOPE
-from tautolog.core.messages.api_versions import (
+from tautolog.core.metadata import features
+from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.api_keys import API_VERSIONS, ENVELOPE
+from tautolog.protocol.messages.api_versions import (
     ApiVersion,
     ApiVersionsRequest,
     ApiVersionsResponse,
     FinalizedFeatureKey,
     SupportedFeatureKey,
 )
-from tautolog.core.metadata import features
-from tautolog.core.node import CONTROLLERS, Peer, Request
-from tautolog.core.services import Services
 
 _READS_LEVEL_0: Final = 4
 _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?")

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tautolog.core.messages.begin_quorum_epoch import BeginQuorumEpochRequest, BeginQuorumEpochResponse
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.begin_quorum_epoch import BeginQuorumEpochRequest, BeginQuorumEpochResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> BeginQuorumEpochResponse:  # noqa: ARG001  # every handler is called alike

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:

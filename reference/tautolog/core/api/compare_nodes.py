@@ -5,9 +5,9 @@ Only Tautolog has this API. It is the only one that a node answers to a node of 
 
 from __future__ import annotations
 
-from tautolog.core.messages.compare_nodes import CompareNodesRequest
-from tautolog.core.node import Durable, Peer, Request
+from tautolog.core.runtime.node import Durable, Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.compare_nodes import CompareNodesRequest
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

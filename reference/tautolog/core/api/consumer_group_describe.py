@@ -12,16 +12,16 @@ from typing import Any
 from tautolog.core.api._described import answer_groups
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.epoch_member import by_topic
-from tautolog.core.messages.consumer_group_describe import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.messages.consumer_group_describe import (
     Assignment,
     ConsumerGroupDescribeResponse,
     DescribedGroup,
     Member,
     TopicPartitions,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 _OF_CLASSIC_PROTOCOL = 0
 _OF_CONSUMER_PROTOCOL = 1

@@ -5,9 +5,9 @@ The broker assigns the partitions. The answer to a heartbeat tells the member wh
 
 from __future__ import annotations
 
-from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:

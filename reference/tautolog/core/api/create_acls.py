@@ -11,9 +11,7 @@ from typing import cast
 
 from tautolog.core.api._acls import disabled, fields_of, unknown
 from tautolog.core.controller.creation import MAX_RECORDS, TOO_MANY_RECORDS, Refusal
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.records import too_long
-from tautolog.core.messages.create_acls import AclCreationResult, CreateAclsRequest, CreateAclsResponse
 from tautolog.core.metadata.acls import (
     ANY,
     CLUSTER_NAME,
@@ -22,8 +20,10 @@ from tautolog.core.metadata.acls import (
     ResourceType,
 )
 from tautolog.core.metadata.records import AccessControlEntryRecord
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.create_acls import AclCreationResult, CreateAclsRequest, CreateAclsResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

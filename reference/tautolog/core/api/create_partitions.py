@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections import Counter
 
 from tautolog.core.controller.creation import DUPLICATE_NAME, THROTTLED, Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.create_partitions import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.create_partitions import (
     CreatePartitionsRequest,
     CreatePartitionsResponse,
     CreatePartitionsTopicResult,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:

@@ -16,19 +16,19 @@ from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.definitions import Source
 from tautolog.core.controller.controller import not_controller
 from tautolog.core.controller.creation import DUPLICATE_NAME, THROTTLED, Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.messages.create_topics import (
+from tautolog.core.metadata.records import MetadataRecord, PartitionRecord, TopicRecord
+from tautolog.core.runtime.node import Durable, Peer, Request
+from tautolog.core.runtime.slices import Work
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.create_topics import (
     CreatableTopic,
     CreatableTopicConfigs,
     CreatableTopicResult,
     CreateTopicsRequest,
     CreateTopicsResponse,
 )
-from tautolog.core.metadata.records import MetadataRecord, PartitionRecord, TopicRecord
-from tautolog.core.node import Durable, Peer, Request
-from tautolog.core.services import Services
-from tautolog.core.slices import Work
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:

@@ -10,21 +10,21 @@ from typing import Final, cast
 
 from tautolog.core.api._acls import disabled, fields_of, unknown
 from tautolog.core.controller.creation import MAX_RECORDS, TOO_MANY_RECORDS, Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.delete_acls import (
+from tautolog.core.metadata.acls import (
+    Acl,
+    Filter,
+)
+from tautolog.core.metadata.records import RemoveAccessControlEntryRecord
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.delete_acls import (
     DeleteAclsFilter,
     DeleteAclsFilterResult,
     DeleteAclsMatchingAcl,
     DeleteAclsRequest,
     DeleteAclsResponse,
 )
-from tautolog.core.metadata.acls import (
-    Acl,
-    Filter,
-)
-from tautolog.core.metadata.records import RemoveAccessControlEntryRecord
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 MORE_COMPARISONS: Final = 100_000
 """A request may compare filters with ACLs this often, and once more for each ACL."""

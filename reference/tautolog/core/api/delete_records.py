@@ -9,19 +9,20 @@ from __future__ import annotations
 from functools import partial
 from typing import Final, TypeAlias
 
+from tautolog.common.steps import ENTRY, FILE
 from tautolog.core.api._pending import Pending
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.delete_records import (
+from tautolog.core.metadata.names import INTERNAL
+from tautolog.core.partition.partition import Partition
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.slices import Work
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.delete_records import (
     DeleteRecordsPartitionResult,
     DeleteRecordsRequest,
     DeleteRecordsResponse,
     DeleteRecordsTopicResult,
 )
-from tautolog.core.metadata.names import INTERNAL
-from tautolog.core.node import Peer, Request
-from tautolog.core.partition.partition import Partition
-from tautolog.core.services import Services
-from tautolog.core.slices import ENTRY, FILE, Work
 
 NO_LOW_WATERMARK: Final = -1
 

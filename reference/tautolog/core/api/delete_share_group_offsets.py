@@ -7,16 +7,16 @@ from __future__ import annotations
 
 from typing import cast
 
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.share.group import ShareGroup
-from tautolog.core.messages.delete_share_group_offsets import (
+from tautolog.core.metadata import features
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.delete_share_group_offsets import (
     DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsResponse,
     DeleteShareGroupOffsetsResponseTopic,
 )
-from tautolog.core.metadata import features
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

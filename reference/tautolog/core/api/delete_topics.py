@@ -10,17 +10,17 @@ from collections import Counter
 from typing import Final
 
 from tautolog.core.controller.creation import DUPLICATE_NAME, THROTTLED, Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.messages.delete_topics import (
+from tautolog.core.metadata.image import Topic
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.delete_topics import (
     DeletableTopicResult,
     DeleteTopicsRequest,
     DeleteTopicsResponse,
     DeleteTopicState,
 )
-from tautolog.core.metadata.image import Topic
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 _NAMED_BY_BOTH: Final = "The provided topic name maps to an ID that was already supplied."
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from tautolog.core.api._acls import disabled, fields_of, unknown
-from tautolog.core.messages.describe_acls import AclDescription, DescribeAclsResource, DescribeAclsResponse
 from tautolog.core.metadata.acls import (
     Filter,
 )
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.describe_acls import AclDescription, DescribeAclsResource, DescribeAclsResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeAclsResponse:  # noqa: ARG001  # every handler is called alike

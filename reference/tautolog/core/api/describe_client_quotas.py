@@ -5,8 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from enum import IntEnum
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.describe_client_quotas import (
+from tautolog.core.metadata.image import Entity
+from tautolog.core.quotas import CLIENT_ID, IP, USER
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.describe_client_quotas import (
     ComponentData,
     DescribeClientQuotasRequest,
     DescribeClientQuotasResponse,
@@ -14,10 +18,6 @@ from tautolog.core.messages.describe_client_quotas import (
     EntryData,
     ValueData,
 )
-from tautolog.core.metadata.image import Entity
-from tautolog.core.node import Peer, Request
-from tautolog.core.quotas import CLIENT_ID, IP, USER
-from tautolog.core.services import Services
 
 
 class Match(IntEnum):

@@ -7,15 +7,15 @@ from __future__ import annotations
 
 from tautolog.core.api._nodes import controller_id, nodes
 from tautolog.core.api.metadata import CLUSTER_OPERATIONS, NOT_ASKED
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.describe_cluster import (
+from tautolog.core.quorum.discovery import CONTROLLER_ENDPOINTS
+from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.describe_cluster import (
     DescribeClusterBroker,
     DescribeClusterRequest,
     DescribeClusterResponse,
 )
-from tautolog.core.node import CONTROLLERS, Peer, Request
-from tautolog.core.quorum.discovery import CONTROLLER_ENDPOINTS
-from tautolog.core.services import Services
 
 BROKERS = 1
 _TYPES = {BROKERS: "BROKER", CONTROLLER_ENDPOINTS: "CONTROLLER"}

@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
-from tautolog.core import problems
+from tautolog.common.steps import RECORD, Steps, finish
 from tautolog.core.api._lists import check_resources
 from tautolog.core.api._sliced import now_or_in_slices
 from tautolog.core.configs import definitions, effective
@@ -21,8 +21,16 @@ from tautolog.core.configs.effective import Synonym
 from tautolog.core.configs.throttles import RATES
 from tautolog.core.controller import config_changes
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.describe_configs import (
+from tautolog.core.metadata import displaced, names
+from tautolog.core.remote import sizes
+from tautolog.core.repair import repairs, scrubber
+from tautolog.core.runtime import problems
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.store_calls import URL
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.describe_configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
     DescribeConfigsResourceResult,
@@ -30,14 +38,6 @@ from tautolog.core.messages.describe_configs import (
     DescribeConfigsResult,
     DescribeConfigsSynonym,
 )
-from tautolog.core.metadata import displaced, names
-from tautolog.core.node import Peer, Request
-from tautolog.core.remote import sizes
-from tautolog.core.repair import repairs, scrubber
-from tautolog.core.services import Services
-from tautolog.core.slices import RECORD, Work
-from tautolog.core.steps import Steps, finish
-from tautolog.core.store_calls import URL
 
 _Result = DescribeConfigsResourceResult
 _LISTED_WHILE_SET = (

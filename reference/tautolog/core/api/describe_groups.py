@@ -7,17 +7,17 @@ from __future__ import annotations
 
 from typing import cast
 
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.members import Member
-from tautolog.core.messages.describe_groups import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.describe_groups import (
     DescribedGroup,
     DescribedGroupMember,
     DescribeGroupsRequest,
     DescribeGroupsResponse,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 ALL_OPERATIONS = sum(1 << operation for operation in (3, 6, 8, 10, 11))
 """Read, Delete, Describe, DescribeConfigs and AlterConfigs, as bits at the numbers of their ACL operations."""

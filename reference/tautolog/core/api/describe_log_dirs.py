@@ -6,17 +6,17 @@ There is one data directory. From version 4 the answer has the size and the free
 from __future__ import annotations
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.describe_log_dirs import (
+from tautolog.core.metadata import cordons
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.describe_log_dirs import (
     DescribeLogDirsPartition,
     DescribeLogDirsRequest,
     DescribeLogDirsResponse,
     DescribeLogDirsResult,
     DescribeLogDirsTopic,
 )
-from tautolog.core.metadata import cordons
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeLogDirsResponse:  # noqa: ARG001  # every handler is called alike

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.describe_producers import (
+from tautolog.core.metadata.names import problem
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.describe_producers import (
     DescribeProducersRequest,
     DescribeProducersResponse,
     PartitionResponse,
@@ -11,9 +14,6 @@ from tautolog.core.messages.describe_producers import (
     TopicRequest,
     TopicResponse,
 )
-from tautolog.core.metadata.names import problem
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeProducersResponse:  # noqa: ARG001  # every handler is called alike

@@ -5,13 +5,13 @@ A voter whose disk was replaced has the id of its old directory, and the new dis
 
 from __future__ import annotations
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.describe_quorum import DescribeQuorumRequest, DescribeQuorumResponse
-from tautolog.core.messages.describe_quorum import DescribeQuorumResponsePartitionData as PartitionData
-from tautolog.core.messages.describe_quorum import DescribeQuorumResponseTopicData as TopicData
 from tautolog.core.metadata.names import METADATA_TOPIC
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.describe_quorum import DescribeQuorumRequest, DescribeQuorumResponse
+from tautolog.protocol.messages.describe_quorum import DescribeQuorumResponsePartitionData as PartitionData
+from tautolog.protocol.messages.describe_quorum import DescribeQuorumResponseTopicData as TopicData
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeQuorumResponse:  # noqa: ARG001  # every handler is called alike

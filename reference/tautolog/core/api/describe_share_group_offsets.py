@@ -10,12 +10,15 @@ from functools import partial
 from typing import cast
 
 from tautolog.core.api._lists import too_often
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.epoch_member import by_topic
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.share.offsets import Start, Starts
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.messages.describe_share_group_offsets import (
+from tautolog.core.metadata import features
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.describe_share_group_offsets import (
     DescribeShareGroupOffsetsRequest,
     DescribeShareGroupOffsetsRequestGroup,
     DescribeShareGroupOffsetsResponse,
@@ -23,10 +26,7 @@ from tautolog.core.messages.describe_share_group_offsets import (
     DescribeShareGroupOffsetsResponsePartition,
     DescribeShareGroupOffsetsResponseTopic,
 )
-from tautolog.core.metadata import features
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

@@ -8,9 +8,12 @@ from __future__ import annotations
 
 from tautolog.core.api._nodes import offline
 from tautolog.core.api.metadata import NOT_ASKED, TOPIC_OPERATIONS
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.messages.describe_topic_partitions import (
+from tautolog.core.metadata import names
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsRequestCursor,
     DescribeTopicPartitionsResponse,
@@ -18,9 +21,6 @@ from tautolog.core.messages.describe_topic_partitions import (
     DescribeTopicPartitionsResponsePartition,
     DescribeTopicPartitionsResponseTopic,
 )
-from tautolog.core.metadata import names
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeTopicPartitionsResponse:  # noqa: ARG001  # every handler is called alike

@@ -6,15 +6,15 @@ from itertools import groupby
 from operator import itemgetter
 from typing import cast
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.describe_transactions import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.describe_transactions import (
     DescribeTransactionsRequest,
     DescribeTransactionsResponse,
     TopicData,
     TransactionState,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeTransactionsResponse:  # noqa: ARG001  # every handler is called alike

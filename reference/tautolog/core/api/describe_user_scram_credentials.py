@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections import Counter
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.describe_user_scram_credentials import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.describe_user_scram_credentials import (
     CredentialInfo,
     DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> DescribeUserScramCredentialsResponse:  # noqa: ARG001  # every handler is called alike

@@ -5,11 +5,11 @@ Only Tautolog has this API. The request repeats the offsets that the operator ha
 
 from __future__ import annotations
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.discard_set_aside import DiscardSetAsideRequest, DiscardSetAsideResponse
-from tautolog.core.node import Peer, Request
-from tautolog.core.ports import StorageError
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.ports import StorageError
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.discard_set_aside import DiscardSetAsideRequest, DiscardSetAsideResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> DiscardSetAsideResponse:

@@ -7,16 +7,16 @@ from __future__ import annotations
 
 from tautolog.core.controller.creation import MAX_RECORDS, TOO_MANY_RECORDS, Refusal
 from tautolog.core.controller.partitions import PREFERRED, UNCLEAN, TopicAndIndex
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.elect_leaders import (
+from tautolog.core.metadata.names import MAX_LENGTH
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.elect_leaders import (
     ElectLeadersRequest,
     ElectLeadersResponse,
     PartitionResult,
     ReplicaElectionResult,
 )
-from tautolog.core.metadata.names import MAX_LENGTH
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 ELECTED = Refusal(ErrorCode.NONE)
 

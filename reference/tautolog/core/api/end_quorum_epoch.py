@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tautolog.core.messages.end_quorum_epoch import EndQuorumEpochRequest, EndQuorumEpochResponse
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.end_quorum_epoch import EndQuorumEpochRequest, EndQuorumEpochResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> EndQuorumEpochResponse:  # noqa: ARG001  # every handler is called alike

@@ -8,12 +8,12 @@ from __future__ import annotations
 from typing import Final, cast
 
 from tautolog.core.api.add_partitions_to_txn import FENCED_SINCE
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.end_txn import EndTxnRequest, EndTxnResponse
-from tautolog.core.node import Peer, Request
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.protections import Protection
 from tautolog.core.services import Services
 from tautolog.core.transactions.coordinator import Identity
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.end_txn import EndTxnRequest, EndTxnResponse
 
 _NEW_EPOCH_SINCE: Final = 5
 

@@ -8,11 +8,11 @@ Kafka answers UNKNOWN_SERVER_ERROR.
 
 from __future__ import annotations
 
-from tautolog.core.control import METADATA_TOPIC_ID
-from tautolog.core.messages.fetch import FetchRequest, FetchResponse
-from tautolog.core.node import CONTROLLERS, Peer, Request
 from tautolog.core.repair import copies
+from tautolog.core.runtime.control import METADATA_TOPIC_ID
+from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.fetch import FetchRequest, FetchResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> FetchResponse | None:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tautolog.core.messages.fetch_snapshot import FetchSnapshotRequest, FetchSnapshotResponse
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.fetch_snapshot import FetchSnapshotRequest, FetchSnapshotResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> FetchSnapshotResponse:  # noqa: ARG001  # every handler is called alike

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from typing import Final, cast
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.journal import coordinator_of
-from tautolog.core.messages.find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
+from tautolog.core.coordinator.journal import coordinator_of
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.share.batches import is_name
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 
 GROUP: Final = 0
 SHARE: Final = 2

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import cast
 
-from tautolog.core.journal import FINAL
-from tautolog.core.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
-from tautolog.core.node import Peer, Request
+from tautolog.core.coordinator.journal import FINAL
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> HeartbeatResponse | None:  # noqa: ARG001  # every handler is called alike

@@ -16,18 +16,18 @@ from tautolog.core.configs import loggers
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.config_changes import Change, Operation, check_changes, unusable_security
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.incremental_alter_configs import (
+from tautolog.core.metadata import cordons
+from tautolog.core.remote import claims
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.incremental_alter_configs import (
     AlterConfigsResource,
     AlterConfigsResourceResponse,
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
-from tautolog.core.metadata import cordons
-from tautolog.core.node import Peer, Request
-from tautolog.core.remote import claims
-from tautolog.core.services import Services
 
 TWICE = Refusal(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once.")
 

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.core.transactions.coordinator import Identity
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 
 VERSIONS = (0, 5)
 """Version 6 (two-phase commit, KIP-939) is unstable, and Kafka does not advertise it."""

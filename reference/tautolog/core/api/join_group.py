@@ -5,9 +5,9 @@ The answer comes when the other members have joined too.
 
 from __future__ import annotations
 
-from tautolog.core.messages.join_group import JoinGroupRequest
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.join_group import JoinGroupRequest
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import cast
 
-from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.list_config_resources import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.list_config_resources import (
     ConfigResource,
     ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> ListConfigResourcesResponse:  # noqa: ARG001  # every handler is called alike

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from typing import cast
 
+from tautolog.common.steps import RECORD
 from tautolog.core.api._sliced import in_slices
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.slices import Work
 from tautolog.core.services import Services
-from tautolog.core.slices import RECORD, Work
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:

@@ -22,26 +22,26 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
-from tautolog.core.errors import ErrorCode
+from tautolog.common.steps import ENTRY, Steps
 from tautolog.core.log.lookup import TimestampOffset
-from tautolog.core.messages.list_offsets import (
+from tautolog.core.partition.partition import Partition
+from tautolog.core.remote import searching
+from tautolog.core.remote.searching import Result, Search
+from tautolog.core.remote.segments import RemoteSegment
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.slices import Work
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.list_offsets import (
     ListOffsetsPartition,
     ListOffsetsPartitionResponse,
     ListOffsetsRequest,
     ListOffsetsResponse,
     ListOffsetsTopicResponse,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.partition.partition import Partition
-from tautolog.core.ports import StorageError
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.remote import searching
-from tautolog.core.remote.searching import Result, Search
-from tautolog.core.remote.segments import RemoteSegment
-from tautolog.core.services import Services
-from tautolog.core.slices import ENTRY, Work
-from tautolog.core.steps import Steps
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.topic_partition import TopicPartition
 
 LATEST: Final = -1
 EARLIEST: Final = -2

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from tautolog.core.messages.list_partition_reassignments import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.messages.list_partition_reassignments import (
     ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment,
     OngoingTopicReassignment,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

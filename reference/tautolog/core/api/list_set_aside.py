@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.list_set_aside import ListSetAsideRequest, ListSetAsideResponse, SetAsideEntry
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.list_set_aside import ListSetAsideRequest, ListSetAsideResponse, SetAsideEntry
 
 AT_ONCE: Final = 1000
 

@@ -5,18 +5,19 @@ from __future__ import annotations
 from collections.abc import Generator, Sequence
 from typing import cast
 
+from tautolog.common.steps import RECORD
 from tautolog.core.api._sliced import in_slices
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.consumer import patterns
-from tautolog.core.messages.list_transactions import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.slices import Work
+from tautolog.core.services import Services
+from tautolog.core.transactions.transaction import State, Transaction
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.list_transactions import (
     ListTransactionsRequest,
     ListTransactionsResponse,
     TransactionState,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
-from tautolog.core.slices import RECORD, Work
-from tautolog.core.transactions.transaction import State, Transaction
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:

@@ -13,9 +13,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from tautolog.core.api._nodes import controller_id, nodes, offline
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.messages.metadata import (
+from tautolog.core.metadata import names
+from tautolog.core.metadata.image import Topic
+from tautolog.core.metadata.records import NO_LEADER
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.metadata import (
     MetadataRequest,
     MetadataRequestTopic,
     MetadataResponse,
@@ -23,11 +28,6 @@ from tautolog.core.messages.metadata import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
-from tautolog.core.metadata import names
-from tautolog.core.metadata.image import Topic
-from tautolog.core.metadata.records import NO_LEADER
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 NOT_ASKED: Final = -(1 << 31)
 """The value of authorized operations that were not requested."""

@@ -8,10 +8,13 @@ from __future__ import annotations
 
 from typing import cast
 
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.journal import FINAL
 from tautolog.core.groups.group import CommittedOffset
-from tautolog.core.journal import FINAL
-from tautolog.core.messages.offset_commit import (
+from tautolog.core.metadata.image import Topic
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
@@ -19,10 +22,7 @@ from tautolog.core.messages.offset_commit import (
     OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
 )
-from tautolog.core.metadata.image import Topic
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.topic_partition import TopicPartition
 
 _Asked = tuple[OffsetCommitResponseTopic, Topic, list[OffsetCommitRequestPartition]]
 

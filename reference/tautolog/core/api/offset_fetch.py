@@ -11,12 +11,17 @@ from __future__ import annotations
 from functools import partial
 from typing import cast
 
+from tautolog.common.steps import RECORD, Steps, restarting
 from tautolog.core.api._lists import too_often
 from tautolog.core.api._sliced import now_or_in_slices
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.records import OffsetKey
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.messages.offset_fetch import (
+from tautolog.core.partition.partition import Partition
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.slices import Work
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
     OffsetFetchResponse,
@@ -26,11 +31,6 @@ from tautolog.core.messages.offset_fetch import (
     OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.partition.partition import Partition
-from tautolog.core.services import Services
-from tautolog.core.slices import RECORD, Work
-from tautolog.core.steps import Steps, restarting
 
 NOTHING = -1
 _AT_ONCE = 100

@@ -27,11 +27,23 @@ from itertools import filterfalse, islice
 from operator import attrgetter
 from typing import Final
 
+from tautolog.common.steps import FILE, Steps, finish
 from tautolog.core.api._acks import ALL, Awaited, DelayedAnswer, refuse
 from tautolog.core.api._checked import checking_all, survey
 from tautolog.core.api._verified import Confirmation, continues_transaction, copy_records, not_in_transaction, verified
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.produce import (
+from tautolog.core.metadata.names import INTERNAL
+from tautolog.core.partition.joining import Following
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.results import Appended
+from tautolog.core.partition.validation import Checked, marked_zstd
+from tautolog.core.quotas import PRODUCED
+from tautolog.core.remote.backpressure import REFUSAL
+from tautolog.core.runtime.node import CONTROLLERS, Disconnect, Mute, Peer, Request
+from tautolog.core.runtime.slices import BUDGET, Work
+from tautolog.core.services import Services
+from tautolog.core.transactions.verification import Errors
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.produce import (
     BatchIndexAndErrorMessage,
     LeaderIdAndEpoch,
     NodeEndpoint,
@@ -42,19 +54,7 @@ from tautolog.core.messages.produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
-from tautolog.core.metadata.names import INTERNAL
-from tautolog.core.node import CONTROLLERS, Disconnect, Mute, Peer, Request
-from tautolog.core.partition.joining import Following
-from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.results import Appended
-from tautolog.core.partition.validation import Checked, marked_zstd
-from tautolog.core.quotas import PRODUCED
-from tautolog.core.remote.backpressure import REFUSAL
-from tautolog.core.services import Services
-from tautolog.core.slices import BUDGET, FILE, Work
-from tautolog.core.steps import Steps, finish
-from tautolog.core.topic_partition import TopicPartition
-from tautolog.core.transactions.verification import Errors
+from tautolog.protocol.topic_partition import TopicPartition
 
 ADVERTISED_SINCE = 0
 

@@ -5,11 +5,11 @@ Only Tautolog has this API. The first request has 0 as its file and position, an
 
 from __future__ import annotations
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.read_set_aside import ReadSetAsideRequest, ReadSetAsideResponse
-from tautolog.core.node import Peer, Request
-from tautolog.core.ports import StorageError
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.ports import StorageError
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.read_set_aside import ReadSetAsideRequest, ReadSetAsideResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> ReadSetAsideResponse:  # noqa: ARG001  # every handler is called alike

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from tautolog.core.api._share_states import answer_each, text_of
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.read_share_group_state_summary import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.core.share.records import Key
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.read_share_group_state_summary import (
     PartitionData,
     PartitionResult,
     ReadShareGroupStateSummaryResponse,
     ReadStateSummaryResult,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
-from tautolog.core.share.records import Key
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

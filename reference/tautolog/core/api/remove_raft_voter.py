@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tautolog.core.messages.remove_raft_voter import RemoveRaftVoterRequest, RemoveRaftVoterResponse
-from tautolog.core.node import Peer, Request
 from tautolog.core.quorum.voter_changes import remove_voter
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest, RemoveRaftVoterResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

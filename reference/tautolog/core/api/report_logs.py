@@ -5,9 +5,9 @@ Only Tautolog has this API.
 
 from __future__ import annotations
 
-from tautolog.core.messages.report_logs import ReportLogsRequest, ReportLogsResponse
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.report_logs import ReportLogsRequest, ReportLogsResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

@@ -5,10 +5,10 @@ The connection handles a login itself (`net/security/login.py`). If it expects n
 
 from __future__ import annotations
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.sasl_handshake import SaslHandshakeResponse
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.sasl_handshake import SaslHandshakeResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> SaslHandshakeResponse:  # noqa: ARG001  # every handler is called alike

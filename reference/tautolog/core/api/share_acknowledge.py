@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tautolog.core.messages.share_acknowledge import ShareAcknowledgeRequest
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:

@@ -5,9 +5,9 @@ A member has a record until its lock expires (`share.record.lock.duration.ms`). 
 
 from __future__ import annotations
 
-from tautolog.core.messages.share_fetch import ShareFetchRequest
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.share_fetch import ShareFetchRequest
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:

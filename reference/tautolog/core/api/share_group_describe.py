@@ -11,15 +11,15 @@ from typing import Any
 from tautolog.core.api._described import answer_groups
 from tautolog.core.groups.epoch_member import by_topic
 from tautolog.core.groups.share.group import ShareGroup
-from tautolog.core.messages.share_group_describe import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.messages.share_group_describe import (
     Assignment,
     DescribedGroup,
     Member,
     ShareGroupDescribeResponse,
     TopicPartitions,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

@@ -5,9 +5,9 @@ The broker assigns the partitions. Several members can have the same partition.
 
 from __future__ import annotations
 
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:

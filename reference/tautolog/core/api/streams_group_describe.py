@@ -13,8 +13,10 @@ from typing import Any, cast
 from tautolog.core.api._described import answer_groups
 from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, by_subtopology
-from tautolog.core.messages import streams_group_heartbeat as sent
-from tautolog.core.messages.streams_group_describe import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.messages import streams_group_heartbeat as sent
+from tautolog.protocol.messages.streams_group_describe import (
     Assignment,
     DescribedGroup,
     Endpoint,
@@ -28,9 +30,7 @@ from tautolog.core.messages.streams_group_describe import (
     TopicInfo,
     Topology,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 _NOT_STORED = 1
 _AVAILABLE = 3

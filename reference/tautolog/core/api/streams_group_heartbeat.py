@@ -6,9 +6,9 @@ description of the topology, and reports missing client tags.
 
 from __future__ import annotations
 
-from tautolog.core.messages.streams_group_heartbeat import StreamsGroupHeartbeatRequest
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.streams_group_heartbeat import StreamsGroupHeartbeatRequest
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:

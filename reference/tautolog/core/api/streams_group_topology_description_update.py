@@ -7,12 +7,12 @@ description in its memory. A new coordinator asks a member for it again.
 from __future__ import annotations
 
 from tautolog.core.groups.heartbeat_steps import Refused
-from tautolog.core.messages.streams_group_topology_description_update import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.messages.streams_group_topology_description_update import (
     StreamsGroupTopologyDescriptionUpdateRequest,
     StreamsGroupTopologyDescriptionUpdateResponse,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> StreamsGroupTopologyDescriptionUpdateResponse:  # noqa: ARG001  # every handler is called alike

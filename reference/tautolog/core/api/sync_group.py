@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tautolog.core.messages.sync_group import SyncGroupRequest
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.sync_group import SyncGroupRequest
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

@@ -10,23 +10,23 @@ from __future__ import annotations
 from functools import partial
 from typing import Final, cast
 
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.journal import FINAL
 from tautolog.core.groups.group import CommittedOffset
 from tautolog.core.groups.offsets import OF_TRANSACTION, SENDS_EPOCHS
 from tautolog.core.groups.records import too_long
-from tautolog.core.journal import FINAL
-from tautolog.core.messages.txn_offset_commit import (
+from tautolog.core.metadata.image import Topic
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.core.transactions.verification import Errors, Question
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequest,
     TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
     TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 )
-from tautolog.core.metadata.image import Topic
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
-from tautolog.core.topic_partition import TopicPartition
-from tautolog.core.transactions.verification import Errors, Question
+from tautolog.protocol.topic_partition import TopicPartition
 
 _ABORTABLE_SINCE: Final = 4
 _ADDS_SINCE: Final = 5

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tautolog.core.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

@@ -6,10 +6,10 @@ other id gives CONTROLLER_ID_NOT_REGISTERED.
 
 from __future__ import annotations
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.unregister_controller import UnregisterControllerRequest, UnregisterControllerResponse
-from tautolog.core.node import Peer, Request
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.unregister_controller import UnregisterControllerRequest, UnregisterControllerResponse
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> UnregisterControllerResponse:  # noqa: ARG001  # every handler is called alike

@@ -6,18 +6,18 @@ be lowered. `kraft.version=1` is accepted and changes nothing: the quorum always
 
 from __future__ import annotations
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.update_features import (
+from tautolog.core.metadata import features
+from tautolog.core.metadata.image import Image
+from tautolog.core.metadata.records import FeatureLevelRecord
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.update_features import (
     FeatureUpdateKey,
     UpdatableFeatureResult,
     UpdateFeaturesRequest,
     UpdateFeaturesResponse,
 )
-from tautolog.core.metadata import features
-from tautolog.core.metadata.image import Image
-from tautolog.core.metadata.records import FeatureLevelRecord
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
 
 _QUORUM_LEVEL = (features.QUORUM, features.QUORUM_LEVEL)
 _UPGRADE = 1

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from tautolog.core.api._share_states import answer_each, text_of
-from tautolog.core.messages.write_share_group_state import (
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.services import Services
+from tautolog.core.share.batches import Batch, Stored
+from tautolog.core.share.records import Key
+from tautolog.protocol.messages.write_share_group_state import (
     PartitionData,
     PartitionResult,
     WriteShareGroupStateResponse,
     WriteStateResult,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.services import Services
-from tautolog.core.share.batches import Batch, Stored
-from tautolog.core.share.records import Key
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike

@@ -9,8 +9,13 @@ from functools import partial
 from typing import Final, cast
 
 from tautolog.core.api._pending import Pending
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.write_txn_markers import (
+from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.core.partition.partition import Partition
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.write_txn_markers import (
     WritableTxnMarker,
     WritableTxnMarkerPartitionResult,
     WritableTxnMarkerResult,
@@ -18,12 +23,7 @@ from tautolog.core.messages.write_txn_markers import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
-from tautolog.core.metadata.names import OFFSETS_TOPIC
-from tautolog.core.node import Peer, Request
-from tautolog.core.partition.partition import Partition
-from tautolog.core.records.control import ControlType, EndMarker
-from tautolog.core.reloading import Part
-from tautolog.core.services import Services
+from tautolog.protocol.records.control import ControlType, EndMarker
 
 CHANGES = Part.GROUPS  # a marker changes the log before the offsets
 

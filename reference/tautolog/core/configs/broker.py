@@ -13,7 +13,7 @@ from typing import Any, Final
 from tautolog.core.configs import definitions, support
 from tautolog.core.configs.definitions import Definition, Source
 from tautolog.core.errors import InvariantBroken
-from tautolog.core.store_calls import URL
+from tautolog.core.runtime.store_calls import URL
 
 REMOTE_SWITCH: Final = "remote.log.storage.system.enable"
 REPLICATION_FACTORS: Final = (

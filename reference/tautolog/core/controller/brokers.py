@@ -23,11 +23,6 @@ from tautolog.core.controller.by_logs import ByLogs
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.disks import handed_over
 from tautolog.core.controller.elections import Rules
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.api_versions import ApiVersionsRequest
-from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
-from tautolog.core.messages.broker_registration import BrokerRegistrationRequest
 from tautolog.core.metadata import data_version, disks, features
 from tautolog.core.metadata.doubts import SINCE_VERSION, Loss, LostReplica
 from tautolog.core.metadata.image import Broker, Partition, Topic
@@ -40,11 +35,16 @@ from tautolog.core.metadata.records import (
     SupportedFeature,
     UnregisterBrokerRecord,
 )
-from tautolog.core.node import CONTROLLERS, Durable, Failure, FailureKind, Outcome
-from tautolog.core.protections import Protection
-from tautolog.core.reloading import Part
-from tautolog.core.situations import Situation
-from tautolog.core.timers import Timer
+from tautolog.core.runtime.node import CONTROLLERS, Durable, Failure, FailureKind, Outcome
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.timers import Timer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest
+from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
+from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest
 
 CHANGES = Part.QUORUM
 

@@ -23,20 +23,21 @@ from typing import Final
 
 import attrs
 
+from tautolog.common.steps import RECORD
 from tautolog.core.controller import comparing, elections
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.elections import Outcome, Rules
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.report_logs import ReportedLog, ReportLogsRequest
 from tautolog.core.metadata.doubts import Election, Loss, LostReplica
 from tautolog.core.metadata.image import Broker, Partition, Topic
 from tautolog.core.metadata.records import NO_LEADER, MetadataRecord, PartitionDoubtsRecord
-from tautolog.core.protections import Protection
-from tautolog.core.reloading import Part
-from tautolog.core.situations import Situation
-from tautolog.core.slices import RECORD, Job, Work
-from tautolog.core.timers import Timer
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.slices import Job, Work
+from tautolog.core.runtime.timers import Timer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.report_logs import ReportedLog, ReportLogsRequest
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.QUORUM
 

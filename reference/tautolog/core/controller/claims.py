@@ -15,18 +15,18 @@ from typing import Final
 
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.errors import ErrorCode
 from tautolog.core.metadata.data_version import older_than
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import StoreClaimRecord
-from tautolog.core.reloading import Part
 from tautolog.core.remote import claims
 from tautolog.core.remote.claim_view import ClaimView, needs_claim
 from tautolog.core.remote.claims import State
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.tasks import Task
-from tautolog.core.slices import Work
-from tautolog.core.store_calls import NotFound, Page, StoreFailure, Swapped
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.store_calls import NotFound, Page, StoreFailure, Swapped
+from tautolog.protocol.errors import ErrorCode
 
 CHANGES = Part.QUORUM
 

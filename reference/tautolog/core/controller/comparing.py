@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from tautolog.core.log.epochs import NO_EPOCH
-from tautolog.core.messages.report_logs import ReportedLog
 from tautolog.core.metadata.doubts import Doubts
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages.report_logs import ReportedLog
 
 CHANGES = Part.QUORUM
 

@@ -18,11 +18,11 @@ from tautolog.core.configs import definitions, support
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import BadValue, Definition, Resource, base_name, trim
 from tautolog.core.controller.creation import Refusal, check_topic_configs
-from tautolog.core.errors import ErrorCode
 from tautolog.core.metadata import names
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.records import NO_LEADER, ConfigRecord, MetadataRecord, PartitionChangeRecord
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.errors import ErrorCode
 
 CHANGES = Part.QUORUM
 

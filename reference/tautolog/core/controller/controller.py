@@ -15,15 +15,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
+from tautolog.common.steps import RECORD, Steps
 from tautolog.core.configs import definitions
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller import config_changes, creation, remote_logs, user_changes
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.create_partitions import CreatePartitionsTopic
-from tautolog.core.messages.create_topics import CreatableTopic
 from tautolog.core.metadata import displaced, features, founding
 from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.data_version import too_old
@@ -39,14 +36,16 @@ from tautolog.core.metadata.records import (
     RemoveTopicRecord,
     encode,
 )
-from tautolog.core.node import Durable, Token
-from tautolog.core.ports import StorageError, StorageFull
 from tautolog.core.quorum.log import TooLarge
 from tautolog.core.quorum.quorum import Quorum
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import RECORD
-from tautolog.core.steps import Steps
+from tautolog.core.runtime.node import Durable, Token
+from tautolog.core.runtime.ports import StorageError, StorageFull
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.create_partitions import CreatePartitionsTopic
+from tautolog.protocol.messages.create_topics import CreatableTopic
 
 CHANGES = Part.QUORUM
 

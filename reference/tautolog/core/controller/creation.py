@@ -13,17 +13,17 @@ from tautolog.core.configs import definitions, effective, tiering
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import BadValue, Resource
 from tautolog.core.controller.placement import Candidate, place
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.create_partitions import CreatePartitionsTopic
-from tautolog.core.messages.create_topics import CreatableReplicaAssignment, CreatableTopic
 from tautolog.core.metadata import disks, names
 from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.data_version import too_old
 from tautolog.core.metadata.image import Image, Partition, partition_record
 from tautolog.core.metadata.records import ConfigRecord, MetadataRecord, RemoteLogRecord, TopicRecord, encode
-from tautolog.core.ports import Chance
-from tautolog.core.reloading import Part
-from tautolog.core.store_calls import URL
+from tautolog.core.runtime.ports import Chance
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.store_calls import URL
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.create_partitions import CreatePartitionsTopic
+from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic
 
 CHANGES = Part.QUORUM
 

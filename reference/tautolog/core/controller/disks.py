@@ -16,7 +16,7 @@ from tautolog.core.controller.elections import Rules
 from tautolog.core.metadata import disks
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.records import MetadataRecord
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
 
 CHANGES = Part.QUORUM
 

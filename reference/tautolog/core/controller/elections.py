@@ -18,8 +18,8 @@ from typing import NamedTuple
 
 from tautolog.core.metadata.image import Partition
 from tautolog.core.metadata.records import NO_LEADER, SAME_LEADER, PartitionChangeRecord
-from tautolog.core.protections import Protection
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
 
 CHANGES = Part.QUORUM
 

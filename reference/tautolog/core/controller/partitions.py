@@ -23,8 +23,15 @@ from tautolog.core.controller.brokers import Brokers
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.creation import Refusal, check_replicas
 from tautolog.core.controller.elections import Rules
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.alter_partition import (
+from tautolog.core.metadata import displaced
+from tautolog.core.metadata.image import Partition, Topic
+from tautolog.core.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord, PartitionDoubtsRecord
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.timers import Timer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_partition import (
     AlterPartitionRequest,
     AlterPartitionRequestPartitionData,
     AlterPartitionResponse,
@@ -32,13 +39,6 @@ from tautolog.core.messages.alter_partition import (
     AlterPartitionResponseTopicData,
     BrokerState,
 )
-from tautolog.core.metadata import displaced
-from tautolog.core.metadata.image import Partition, Topic
-from tautolog.core.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord, PartitionDoubtsRecord
-from tautolog.core.protections import Protection
-from tautolog.core.reloading import Part
-from tautolog.core.situations import Situation
-from tautolog.core.timers import Timer
 
 CHANGES = Part.QUORUM
 

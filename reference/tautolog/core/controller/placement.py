@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from itertools import chain, zip_longest
 from typing import NamedTuple
 
-from tautolog.core.ports import Chance
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.ports import Chance
+from tautolog.core.runtime.reloading import Part
 
 CHANGES = Part.QUORUM
 

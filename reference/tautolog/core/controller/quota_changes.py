@@ -7,13 +7,13 @@ from ipaddress import ip_address
 from typing import Final
 
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.alter_client_quotas import OpData
 from tautolog.core.metadata.acls import normal_address
 from tautolog.core.metadata.image import Entity
 from tautolog.core.metadata.records import ClientQuotaRecord, MetadataRecord, QuotaPart
 from tautolog.core.quotas import CLIENT_ID, CONNECTIONS, CONSUMED, IP, MUTATIONS, PRODUCED, REQUESTS, USER
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_client_quotas import OpData
 
 CHANGES = Part.QUORUM
 

@@ -16,19 +16,19 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import Final
 
+from tautolog.common.steps import finish
 from tautolog.core.metadata.image import Image, Partition
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import NO_LEADER, BrokerRegistrationChangeRecord
-from tautolog.core.node import CONTROLLERS
 from tautolog.core.quorum import given_up, snapshots, state
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.snapshots import SnapshotId
 from tautolog.core.quorum.voters import Voters
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.steps import finish
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.node import CONTROLLERS
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.topic_partition import TopicPartition
 
 CHANGES = Part.QUORUM
 

@@ -9,9 +9,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from tautolog.core.configs.tiering import ENABLE, is_true
-from tautolog.core.errors import ErrorCode
 from tautolog.core.log.epochs import NO_OFFSET
-from tautolog.core.messages.alter_remote_log import AlterRemoteLogRequest
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.records import (
     ConfigRecord,
@@ -20,9 +18,11 @@ from tautolog.core.metadata.records import (
     RemoteLogRecord,
     RemoteRemovalRecord,
 )
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.reloading import Part
 from tautolog.core.remote.segments import SEGMENT, RemoteSegment
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_remote_log import AlterRemoteLogRequest
+from tautolog.protocol.records.errors import RecordsError
 
 CHANGES = Part.QUORUM
 

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from tautolog.common.steps import RECORD, Steps
 from tautolog.core.controller.remote_logs import is_valid
 from tautolog.core.metadata.records import MetadataRecord, PartitionRecord, RemoteLogRecord
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.reloading import Part
-from tautolog.core.slices import RECORD
-from tautolog.core.steps import Steps
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.records.errors import RecordsError
 
 CHANGES = Part.QUORUM
 

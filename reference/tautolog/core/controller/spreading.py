@@ -20,14 +20,14 @@ from tautolog.core.channel import BrokerChannel
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions, TopicAndIndex
 from tautolog.core.free_space import FreeSpace
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse
 from tautolog.core.metadata import disks, displaced
 from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.image import Image, Partition, Topic
-from tautolog.core.node import Answer, Outcome
-from tautolog.core.reloading import Part
-from tautolog.core.timers import Timer
+from tautolog.core.runtime.node import Answer, Outcome
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.timers import Timer
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse
 
 CHANGES = Part.QUORUM
 

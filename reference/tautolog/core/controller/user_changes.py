@@ -7,14 +7,14 @@ from typing import Final, TypeAlias
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.alter_user_scram_credentials import ScramCredentialDeletion, ScramCredentialUpsertion
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.records import MetadataRecord, RemoveUserScramCredentialRecord
-from tautolog.core.node import CONTROLLERS
-from tautolog.core.ports import Chance
-from tautolog.core.reloading import Part
-from tautolog.core.security import scram
+from tautolog.core.runtime.node import CONTROLLERS
+from tautolog.core.runtime.ports import Chance
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol import scram
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_user_scram_credentials import ScramCredentialDeletion, ScramCredentialUpsertion
 
 CHANGES = Part.QUORUM
 

@@ -15,8 +15,8 @@ from itertools import islice
 from typing import Final, TypeAlias
 
 from tautolog.core.groups.epoch_member import by_topic
-from tautolog.core.reloading import Part
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

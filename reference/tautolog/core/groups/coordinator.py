@@ -3,17 +3,18 @@
 A request goes through its API module to `joining` or `membership` (classic groups), `heartbeats` (consumer groups), `share_heartbeats`
 (share groups), `streams_heartbeats` (streams groups) or `offsets` (all but share groups).
 A group exists while it has members or committed offsets. Its records are in one partition of `__consumer_offsets`,
-and the leader of this partition coordinates the group (see `tautolog.core.journal`).
+and the leader of this partition coordinates the group (see `tautolog.core.coordinator.journal`).
 """
 
 from __future__ import annotations
 
 from typing import Any
 
-from tautolog.core.backlog import Attempt, at_once
+from tautolog.common.steps import ENTRY, RECORD
 from tautolog.core.channel import BrokerChannel
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.backlog import Attempt, at_once
+from tautolog.core.coordinator.journal import Journal, Replay, partition_of
 from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.joining import Joining
 from tautolog.core.groups.classic.membership import Membership
@@ -32,17 +33,17 @@ from tautolog.core.groups.share.offsets import ShareOffsets
 from tautolog.core.groups.share.states import ShareStates
 from tautolog.core.groups.streams.heartbeats import StreamsHeartbeats
 from tautolog.core.groups.table import Groups
-from tautolog.core.journal import Journal, Replay, partition_of
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.replicas import Replicas
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.slices import Job, Work
 from tautolog.core.share.states import States
-from tautolog.core.situations import Situation
-from tautolog.core.slices import ENTRY, RECORD, Job, Work
 from tautolog.core.topic_creation import TopicCreation
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.topic_partition import TopicPartition
 
 CHANGES = Part.GROUPS
 

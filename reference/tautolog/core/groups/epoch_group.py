@@ -18,11 +18,11 @@ from typing import ClassVar, Protocol
 from tautolog.core.groups.epoch_member import Assignment, Subscription
 from tautolog.core.groups.epoch_records import EpochKey, Kind
 from tautolog.core.groups.group import LAST_EPOCH, Group
-from tautolog.core.messages._base import Buffer
-from tautolog.core.protections import Protection
-from tautolog.core.records.record import Pair
-from tautolog.core.reloading import Part
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.record import Pair
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

@@ -12,10 +12,10 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from tautolog.core.groups.reader import Reader
-from tautolog.core.messages._base import Buffer
-from tautolog.core.records.varint import write_compact_string, write_unsigned
-from tautolog.core.reloading import Part
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.varint import write_compact_string, write_unsigned
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

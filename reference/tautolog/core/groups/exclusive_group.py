@@ -18,9 +18,9 @@ from collections.abc import Set as AbstractSet
 
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import NOTHING, Assignment, MemberState, Subscription
-from tautolog.core.protections import Protection
-from tautolog.core.reloading import Part
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

@@ -9,7 +9,7 @@ from collections.abc import Set as AbstractSet
 from typing import TypeAlias, TypeVar
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.journal import Journal
 from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.rebalances import Rebalances
 from tautolog.core.groups.epoch_member import LEFT, LEFT_FOR_A_MOMENT, NOTHING, Assignment, MemberState, Subscription
@@ -17,15 +17,13 @@ from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.heartbeat_steps import JOINING, HeartbeatSteps, Refused
 from tautolog.core.groups.records import too_long
 from tautolog.core.groups.table import Groups
-from tautolog.core.journal import Journal
-from tautolog.core.messages.consumer_group_heartbeat import (
-    ConsumerGroupHeartbeatRequest,
-)
-from tautolog.core.messages.streams_group_heartbeat import StreamsGroupHeartbeatRequest
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from tautolog.protocol.messages.streams_group_heartbeat import StreamsGroupHeartbeatRequest
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

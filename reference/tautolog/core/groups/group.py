@@ -10,8 +10,8 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import ClassVar, Final, NamedTuple
 
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages._base import ZERO_UUID
 
 CHANGES = Part.GROUPS
 

@@ -16,21 +16,21 @@ from contextlib import suppress
 from hashlib import blake2b
 from typing import ClassVar, Final, Generic, NamedTuple, TypeVar, cast
 
-from tautolog.core.backlog import RETRY_MS
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource, Value
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.backlog import RETRY_MS
+from tautolog.core.coordinator.journal import Journal
 from tautolog.core.groups.assignors import Readers, Target
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import Subscription
 from tautolog.core.groups.sessions import Sessions
 from tautolog.core.groups.table import Groups
-from tautolog.core.journal import Journal
 from tautolog.core.metadata import features
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.errors import ErrorCode
 
 CHANGES = Part.GROUPS
 

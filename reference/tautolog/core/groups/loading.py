@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from tautolog.common.steps import RECORD
+from tautolog.core.coordinator.replay import Replay
 from tautolog.core.groups.classic.records import read_group
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.consumer.records import read_consumer_key
@@ -21,12 +23,11 @@ from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.share.records import ShareKey, read_share_key
 from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.groups.streams.records import StreamsKey, read_streams_key
-from tautolog.core.messages._base import Buffer
-from tautolog.core.protections import Protection
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.reloading import Part
-from tautolog.core.replay import Replay
-from tautolog.core.slices import RECORD, Work
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.errors import RecordsError
 
 CHANGES = Part.GROUPS
 

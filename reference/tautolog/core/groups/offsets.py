@@ -12,9 +12,11 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from tautolog.core.backlog import Attempt, Backlog, at_once
+from tautolog.common.steps import ENTRY, RECORD
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.backlog import Attempt, Backlog, at_once
+from tautolog.core.coordinator.journal import Journal, partition_of
+from tautolog.core.coordinator.partitioned import unlink
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.rebalances import Rebalances
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
@@ -23,16 +25,15 @@ from tautolog.core.groups.open_offsets import OpenOffsets
 from tautolog.core.groups.records import MAX_STRING, OffsetKey, offset_key, offset_value, too_long
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.table import Groups
-from tautolog.core.journal import Journal, partition_of
-from tautolog.core.messages._base import ZERO_UUID
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partitioned import unlink
-from tautolog.core.protections import Protection
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.situations import Situation
-from tautolog.core.slices import ENTRY, RECORD, Work
-from tautolog.core.topic_partition import TopicIdPartition, TopicPartition
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.topic_partition import TopicIdPartition, TopicPartition
 
 CHANGES = Part.GROUPS
 

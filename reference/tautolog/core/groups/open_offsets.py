@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from tautolog.common.steps import ENTRY
+from tautolog.core.coordinator.partitioned import unlink
 from tautolog.core.groups.group import CommittedOffset
 from tautolog.core.groups.records import OffsetKey
-from tautolog.core.partitioned import unlink
-from tautolog.core.reloading import Part
-from tautolog.core.slices import ENTRY, Work
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.slices import Work
 
 CHANGES = Part.GROUPS
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from struct import Struct
 from typing import Final
 
-from tautolog.core.messages._base import Buffer
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.varint import read_compact_bytes, read_compact_string, read_unsigned
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.varint import read_compact_bytes, read_compact_string, read_unsigned
 
 CHANGES = Part.GROUPS
 

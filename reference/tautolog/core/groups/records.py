@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 
 from tautolog.core.groups.group import CommittedOffset
 from tautolog.core.groups.reader import Reader
-from tautolog.core.messages._base import ZERO_UUID, Buffer
-from tautolog.core.records.varint import write_compact_string
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages._base import ZERO_UUID, Buffer
+from tautolog.protocol.records.varint import write_compact_string
 
 CHANGES = Part.GROUPS
 

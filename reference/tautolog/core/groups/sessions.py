@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeAlias
 
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.timers import Timer
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Timer
 
 CHANGES = Part.GROUPS
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TypeVar
 
+from tautolog.core.coordinator.partitioned import Partitioned
 from tautolog.core.groups.group import Group
-from tautolog.core.partitioned import Partitioned
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
 
 CHANGES = Part.GROUPS
 

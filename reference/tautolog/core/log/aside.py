@@ -16,18 +16,18 @@ from base64 import urlsafe_b64decode
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from tautolog.common.steps import FILE, bytes_cost
 from tautolog.core.log.checkpoint import FILE as CHECKPOINT
 from tautolog.core.log.checkpoint import Checkpoint
 from tautolog.core.log.compaction import SWAP
 from tautolog.core.log.scan import PIECE, scan
 from tautolog.core.log.segment import LOG, offsets_of
 from tautolog.core.log.survey import BATCH_START
-from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import Storage
-from tautolog.core.records.batch import HEADER_SIZE, Batch
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.slices import FILE, Work
-from tautolog.core.steps import bytes_cost
+from tautolog.core.runtime.ports import Storage
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import HEADER_SIZE, Batch
+from tautolog.protocol.records.errors import RecordsError
 
 DESCRIPTION: Final = "set-aside.json"
 COPYING: Final = ".copying"

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from tautolog.core.messages._base import Buffer
-from tautolog.core.records.crc32c import crc32c
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.crc32c import crc32c
 
 FILE: Final = "log-checkpoint"
 _VERSION: Final = 0

@@ -7,13 +7,13 @@ from contextlib import suppress
 from functools import partial
 from itertools import pairwise
 
+from tautolog.common.steps import ENTRY, Steps
 from tautolog.core.log.compaction import SWAP, WAIT, Round, Stopped
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.retention import newest_ms
 from tautolog.core.log.segment import Segment
-from tautolog.core.ports import WhenDurable
-from tautolog.core.slices import ENTRY, Work
-from tautolog.core.steps import Steps
+from tautolog.core.runtime.ports import WhenDurable
+from tautolog.core.runtime.slices import Work
 
 
 class Rounds:

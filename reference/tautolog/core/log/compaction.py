@@ -26,21 +26,21 @@ from collections.abc import Callable, Generator, Iterator
 from functools import partial
 from typing import Final, TypeAlias
 
+from tautolog.common.steps import ENTRY, FILE, RECORD, SPAN, Steps, bytes_cost, removal_cost
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.integrity import Found
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.rewriting import cleaned_batch, emptied, with_horizon
 from tautolog.core.log.scan import scan
 from tautolog.core.log.segment import INDEX, LOG, MAX_RELATIVE_OFFSET, TIMEINDEX, Report, Segment, file_name, offsets_of
-from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import Storage, StorageError
-from tautolog.core.records.batch import HEADER_SIZE, MAX_TIMESTAMP, Batch, parse
-from tautolog.core.records.codecs import Codec, packing, unpacked
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Span, spans
-from tautolog.core.records.timestamps import mend
-from tautolog.core.slices import BUDGET, ENTRY, FILE, RECORD
-from tautolog.core.steps import SPAN, Steps, bytes_cost, removal_cost
+from tautolog.core.runtime.ports import Storage, StorageError
+from tautolog.core.runtime.slices import BUDGET
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import HEADER_SIZE, MAX_TIMESTAMP, Batch, parse
+from tautolog.protocol.records.codecs import Codec, packing, unpacked
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import Span, spans
+from tautolog.protocol.records.timestamps import mend
 
 CLEANED: Final = ".log.cleaned"
 SWAP: Final = ".log.swap"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import NamedTuple
 
-from tautolog.core.records.codecs import Codec
+from tautolog.protocol.records.codecs import Codec
 
 _DAY_MS = 24 * 60 * 60 * 1000
 AS_RETENTION = -2

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from tautolog.core.ports import Storage, StorageError, WhenDurable
+from tautolog.core.runtime.ports import Storage, StorageError, WhenDurable
 
 FILE: Final = "truncating"
 

@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 
+from tautolog.common.steps import FILE, finish, removal_cost
 from tautolog.core.log.segment import LOG, Report, Segment, file_name, offsets_of
-from tautolog.core.ports import Storage, StorageError, WhenDurable
-from tautolog.core.slices import FILE, Work
-from tautolog.core.steps import finish, removal_cost
-from tautolog.core.timers import Action
+from tautolog.core.runtime.ports import Storage, StorageError, WhenDurable
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.timers import Action
 
 
 class StillThere(StorageError):  # noqa: N818  # it is a state of the disk

@@ -10,7 +10,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Final
 
-from tautolog.core.messages._base import Buffer
+from tautolog.protocol.messages._base import Buffer
 
 FILE: Final = "leader-epoch-checkpoint"
 NO_EPOCH: Final = -1

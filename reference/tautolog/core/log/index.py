@@ -17,7 +17,7 @@ from operator import lt
 from struct import Struct
 from typing import Final
 
-from tautolog.core.messages._base import Buffer
+from tautolog.protocol.messages._base import Buffer
 
 OFFSET_ENTRY: Final = 8
 TIME_ENTRY: Final = 12

@@ -19,10 +19,10 @@ from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import NO_EPOCH, EpochCache
 from tautolog.core.log.scan import PIECE, regular_batches, scan
 from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Segment
-from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import Storage, StorageError
-from tautolog.core.records.batch import HEADER_SIZE, Batch, check
-from tautolog.core.records.errors import RecordsError
+from tautolog.core.runtime.ports import Storage, StorageError
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import HEADER_SIZE, Batch, check
+from tautolog.protocol.records.errors import RecordsError
 
 FILE: Final = "damaged-offsets"
 """Has the first and the last offset of each damaged range, so that a restart does not forget them. It exists only while there are some."""

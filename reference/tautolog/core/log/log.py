@@ -32,8 +32,8 @@ from functools import partial
 from itertools import accumulate, chain, pairwise
 from typing import Final
 
-from tautolog.core import slices
-from tautolog.core.clock import BEFORE_ALL_MS
+from tautolog.common import steps
+from tautolog.common.steps import ENTRY, Steps, bytes_cost, finish, restarting
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.cleaning import Rounds, choose
@@ -56,14 +56,14 @@ from tautolog.core.log.rolling import must_roll
 from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Report, Segment
 from tautolog.core.log.snapshots import Snapshots
 from tautolog.core.log.work import BATCH_COST, LIMIT, RecoveryWork
-from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import Instant, Storage, StorageError, WhenDurable
-from tautolog.core.records.batch import Batch
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Record, batch_records
-from tautolog.core.slices import Work
-from tautolog.core.steps import Steps, bytes_cost, finish, restarting
-from tautolog.core.timers import Action
+from tautolog.core.runtime.clock import BEFORE_ALL_MS
+from tautolog.core.runtime.ports import Instant, Storage, StorageError, WhenDurable
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.timers import Action
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import Batch
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import Record, batch_records
 
 _SCANNED_MUCH: Final = 1 << 20
 """If a start has scanned more than this, the log gets a new checkpoint at once."""
@@ -249,13 +249,13 @@ class Log:
         if self._uncommitted is not None:
             waiting, self._uncommitted = self._uncommitted, None
             self._complete(*waiting)
-            yield 2 * slices.FILE
+            yield 2 * steps.FILE
 
     def checkpointing(self) -> Work:
         """`checkpoint`, with most of its work in slices."""
         yield from self._preparing_checkpoint()
         self.checkpoint()
-        yield 6 * slices.FILE + (len(self.producers.producers) + len(self.producers.aborted)) // 4
+        yield 6 * steps.FILE + (len(self.producers.producers) + len(self.producers.aborted)) // 4
 
     def _preparing_checkpoint(self) -> Work:
         """Do the part of `_plan` that grows with the segments and the producers."""
@@ -264,7 +264,7 @@ class Log:
             for segment in self._reader.segments_from(self._written.segment):
                 if segment.complete:
                     segment.save()
-                    yield 3 * slices.FILE
+                    yield 3 * steps.FILE
 
         with suppress(StorageError):  # `checkpoint` tries again, and reports it
             yield from restarting(saving, self._version)
@@ -742,7 +742,7 @@ class Log:
 
     def deleting_expired(self, now: Instant, remote_end: Callable[[], int], expiry_ms: int | None = None) -> Steps[int]:
         """The deletions of `retaining`. A tiered log applies its local retention, and only to the segments below `remote_end()`."""
-        yield len(self._segments) * slices.ENTRY
+        yield len(self._segments) * ENTRY
         now_ms = now.wall_ms if expiry_ms is None else expiry_ms
 
         def limits() -> LogConfig:
@@ -765,7 +765,7 @@ class Log:
         if count == len(self._segments):
             self.roll(now)
         self._raise_start(max(self.start_offset, self._bases[count]), count)
-        yield 4 * slices.FILE
+        yield 4 * steps.FILE
         return count
 
     def _report_future(self, oldest: Segment, now_ms: int) -> None:

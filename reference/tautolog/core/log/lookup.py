@@ -10,14 +10,13 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import NamedTuple
 
+from tautolog.common.steps import ENTRY, FILE, RECORD, SPAN, Steps, bytes_cost
 from tautolog.core.log.segment import Segment
-from tautolog.core.messages._base import Buffer
-from tautolog.core.records.batch import Batch, wrapped
-from tautolog.core.records.codecs import unpacked
-from tautolog.core.records.record import spans
-from tautolog.core.records.timestamps import mend
-from tautolog.core.slices import ENTRY, FILE, RECORD
-from tautolog.core.steps import SPAN, Steps, bytes_cost
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import Batch, wrapped
+from tautolog.protocol.records.codecs import unpacked
+from tautolog.protocol.records.record import spans
+from tautolog.protocol.records.timestamps import mend
 
 
 class TimestampOffset(NamedTuple):

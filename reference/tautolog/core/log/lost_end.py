@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tautolog.core.ports import Storage
+from tautolog.core.runtime.ports import Storage
 
 FILE: Final = "lost-end"
 

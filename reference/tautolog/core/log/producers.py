@@ -17,17 +17,17 @@ from itertools import starmap, takewhile
 from struct import Struct, error
 from typing import Final, NamedTuple
 
-from tautolog.core.errors import ErrorCode
+from tautolog.common.steps import ENTRY, SPAN, Steps, finish
 from tautolog.core.log.aborted import LAST_OFFSET, Aborted, AbortedIndex
-from tautolog.core.messages._base import Buffer
-from tautolog.core.protections import Protection
-from tautolog.core.records.batch import CONTROL, MAX_SEQUENCE, NO_SEQUENCE, TRANSACTIONAL, Batch
-from tautolog.core.records.control import ControlType, EndMarker, read_end_marker
-from tautolog.core.records.crc32c import crc32c
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import batch_records
-from tautolog.core.slices import ENTRY, Work
-from tautolog.core.steps import SPAN, Steps, finish
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import CONTROL, MAX_SEQUENCE, NO_SEQUENCE, TRANSACTIONAL, Batch
+from tautolog.protocol.records.control import ControlType, EndMarker, read_end_marker
+from tautolog.protocol.records.crc32c import crc32c
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import batch_records
 
 BATCHES_KEPT: Final = 5
 """A producer may have this number of requests in flight. An older repeated batch counts as a gap."""

@@ -14,9 +14,9 @@ from typing import Final, NamedTuple
 from weakref import ref
 
 from tautolog.core.log.segment import Segment
-from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import Storage, StorageError
-from tautolog.core.records.batch import HEADER_SIZE, OVERHEAD
+from tautolog.core.runtime.ports import Storage, StorageError
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import HEADER_SIZE, OVERHEAD
 
 _HEADER: Final = Struct(">qi11xi")
 """Base offset, length and last offset delta."""

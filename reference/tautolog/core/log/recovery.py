@@ -17,7 +17,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
-from tautolog.core import slices
+from tautolog.common import steps
+from tautolog.common.steps import RECORD, Steps, bytes_cost
 from tautolog.core.log import aside
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.compaction import finish_swaps
@@ -43,13 +44,12 @@ from tautolog.core.log.segment import (
     file_name,
     offsets_of,
 )
-from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import Instant, Storage, StorageError
-from tautolog.core.records.batch import HEADER, HEADER_SIZE, OVERHEAD, Batch
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.timestamps import mend
-from tautolog.core.slices import RECORD, Work
-from tautolog.core.steps import Steps, bytes_cost
+from tautolog.core.runtime.ports import Instant, Storage, StorageError
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, OVERHEAD, Batch
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.timestamps import mend
 
 _SECTOR: Final = 512
 
@@ -294,7 +294,7 @@ class Recovery:
                 index, merged = bisect_right(bases, base), False
                 for _, batch, _ in aside.intact(self._storage, file_name(self._folder, bases[index - 1], LOG), 0):
                     merged = batch is None or batch.next_offset > base
-                    yield slices.FILE if batch is None else 2 * RECORD + (batch.size >> 10)
+                    yield steps.FILE if batch is None else 2 * RECORD + (batch.size >> 10)
                 if not merged:
                     missing.append(base)
                     self._replace_segment(base, base, bases[index], names)
@@ -475,7 +475,7 @@ class Recovery:
             if why:
                 yield from self._truncate(index, size, why)
                 return
-            yield 2 * slices.FILE
+            yield 2 * steps.FILE
 
     def _walk(self, segment: Segment, position: int, size: int) -> Steps[str]:
         """Scan one segment. Return why its next batch is invalid, or an empty text at its end."""
@@ -550,7 +550,7 @@ class Recovery:
                     end_offset = max(end_offset, offset + batch.last_offset_delta + 1)
                 elif batch is not None:
                     offset, end_offset = min(offset, batch.base_offset), max(end_offset, batch.next_offset)
-                yield slices.FILE if batch is None else 2 * RECORD + (batch.size >> 10)
+                yield steps.FILE if batch is None else 2 * RECORD + (batch.size >> 10)
         first_offset = max(offset, self.start_offset)
         if end_offset <= first_offset:
             return None

@@ -14,7 +14,7 @@ from __future__ import annotations
 from functools import partial
 
 from tautolog.core.log.segment import INDEX, LOG, TIMEINDEX, Report, Segment
-from tautolog.core.ports import StorageError, WhenDurable
+from tautolog.core.runtime.ports import StorageError, WhenDurable
 
 
 class Reindexing:

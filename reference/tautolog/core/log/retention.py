@@ -10,9 +10,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from tautolog.common.steps import ENTRY
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.segment import Segment
-from tautolog.core.slices import ENTRY, Work
+from tautolog.core.runtime.slices import Work
 
 FUTURE_MS: Final = 60 * 60 * 1000
 """A timestamp that is further ahead is reported. By default, producers cannot write one."""

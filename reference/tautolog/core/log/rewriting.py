@@ -5,18 +5,11 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable, Sequence
 
-from tautolog.core.messages._base import Buffer
-from tautolog.core.records.batch import (
-    COMPRESSION_MASK,
-    DELETE_HORIZON,
-    HEADER_SIZE,
-    NO_TIMESTAMP,
-    Batch,
-    wrapped,
-)
-from tautolog.core.records.record import Span, read_span, seal, spans
-from tautolog.core.records.varint import write_varint
-from tautolog.core.steps import SPAN, Steps, bytes_cost, finish
+from tautolog.common.steps import SPAN, Steps, bytes_cost, finish
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import COMPRESSION_MASK, DELETE_HORIZON, HEADER_SIZE, NO_TIMESTAMP, Batch, wrapped
+from tautolog.protocol.records.record import Span, read_span, seal, spans
+from tautolog.protocol.records.varint import write_varint
 
 
 def cleaned_batch(

@@ -8,8 +8,8 @@ from typing import Final
 
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Segment
-from tautolog.core.records.batch import Batch
-from tautolog.core.records.crc32c import crc32c
+from tautolog.protocol.records.batch import Batch
+from tautolog.protocol.records.crc32c import crc32c
 
 _MAX_TIMESTAMP: Final[Callable[[Batch], int]] = attrgetter("max_timestamp")
 

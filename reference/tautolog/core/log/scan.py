@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from struct import Struct
 from typing import Final
 
-from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import Storage
-from tautolog.core.records.batch import CHECKED_FROM, HEADER, HEADER_SIZE, MAGIC, OVERHEAD, Batch, check, parse
-from tautolog.core.records.crc32c import crc32c
-from tautolog.core.records.errors import RecordsError
+from tautolog.core.runtime.ports import Storage
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import CHECKED_FROM, HEADER, HEADER_SIZE, MAGIC, OVERHEAD, Batch, check, parse
+from tautolog.protocol.records.crc32c import crc32c
+from tautolog.protocol.records.errors import RecordsError
 
 PIECE: Final = 1 << 20
 

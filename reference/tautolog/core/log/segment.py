@@ -13,15 +13,15 @@ from itertools import islice
 from struct import Struct
 from typing import Final, TypeAlias
 
+from tautolog.common.steps import FILE, RECORD, bytes_cost, finish
 from tautolog.core.log.index import OFFSET_ENTRY, TIME_ENTRY, OffsetIndex, TimeIndex
 from tautolog.core.log.scan import scan
-from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import Storage, StorageError
-from tautolog.core.records.batch import HEADER, HEADER_SIZE, MAGIC, Batch, check
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.timestamps import DAY_MS, doubtful, mend
-from tautolog.core.slices import FILE, RECORD, Work
-from tautolog.core.steps import bytes_cost, finish
+from tautolog.core.runtime.ports import Storage, StorageError
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, MAGIC, Batch, check
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.timestamps import DAY_MS, doubtful, mend
 
 Report: TypeAlias = Callable[[str, str], None]
 

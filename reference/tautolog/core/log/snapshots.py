@@ -6,7 +6,7 @@ from collections.abc import Container, Iterable
 
 from tautolog.core.log.producers import ProducerStates, without_aborted
 from tautolog.core.log.segment import SNAPSHOT, file_name
-from tautolog.core.ports import Storage
+from tautolog.core.runtime.ports import Storage
 
 
 class Snapshots:

@@ -12,13 +12,12 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final, NamedTuple
 
+from tautolog.common.steps import FILE, RECORD, Steps, bytes_cost
 from tautolog.core.log.integrity import Damage, DamagedData, Found, Integrity, Place
 from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Segment
-from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import HEADER, HEADER_SIZE, Batch
-from tautolog.core.records.timestamps import mend
-from tautolog.core.slices import FILE, RECORD
-from tautolog.core.steps import Steps, bytes_cost
+from tautolog.core.runtime.ports import StorageError
+from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch
+from tautolog.protocol.records.timestamps import mend
 
 BATCH_START: Final = re.compile(rb"(?=\x00.{7}[\x00-\x07].{7}\x02.{4}\x00)", re.DOTALL)
 """Bytes that may begin a batch: a base offset, a length below 128 MB, an epoch, the magic byte, a checksum, attributes."""

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Final, Protocol
 
-from tautolog.core.slices import Work
-from tautolog.core.steps import finish
+from tautolog.common.steps import finish
+from tautolog.core.runtime.slices import Work
 
 BATCH_COST: Final = 8192
 """The additional cost of scanning one batch, in bytes."""

@@ -16,7 +16,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata import disks
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.records import ConfigRecord, MetadataRecord, PartitionRecord
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 ENABLE: Final = "auto.replica.rebalance.enable"
 RATE: Final = "auto.replica.rebalance.rate"

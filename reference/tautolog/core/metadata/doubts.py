@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from tautolog.core.records.fields import BOOL, INT32, INT32S, INT64, UUID, Layout, array
+from tautolog.protocol.records.fields import BOOL, INT32, INT32S, INT64, UUID, Layout, array
 
 SINCE_VERSION: Final = 4
 """The data version from which brokers report their logs, and can read these doubts."""

@@ -14,7 +14,7 @@ from typing import Final
 from tautolog.core.metadata import displaced
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.records import ConfigRecord
-from tautolog.core.ports import Chance
+from tautolog.core.runtime.ports import Chance
 
 _KEY: Final = displaced.RESOURCE, "founding"  # a broker of data version 3 stops at each other unknown type
 OLDER: Final = "older-release"

@@ -43,10 +43,10 @@ from tautolog.core.metadata.records import (
     SupportedFeature,
     TopicRecord,
     UnregisterBrokerRecord,
-    UserScramCredentialRecord,
 )
-from tautolog.core.node import Address
 from tautolog.core.remote.segments import RemoteLog
+from tautolog.core.runtime.node import Address
+from tautolog.protocol.scram import UserScramCredentialRecord
 
 _SEGMENTS_IN_A_RECORD: Final = 50
 _NO_REMOTE_LOG: Final = RemoteLog()

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final
 
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.runtime import Runtime
 
 STAY_MS: Final = 3000
 

@@ -16,6 +16,7 @@ from typing import Any, TypeAlias
 
 import attrs
 
+from tautolog.common.steps import RECORD, finish
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.records import (
@@ -34,12 +35,11 @@ from tautolog.core.metadata.records import (
     decode,
     encode,
 )
-from tautolog.core.ports import NewerDataError, SyncFailed
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.slices import RECORD, Work
-from tautolog.core.steps import finish
-from tautolog.core.timers import Action
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.ports import NewerDataError, SyncFailed
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.timers import Action
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 
 @attrs.define

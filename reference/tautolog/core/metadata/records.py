@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from tautolog.core.messages._base import Buffer
 from tautolog.core.metadata.doubts import DOUBTS, Doubts
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.fields import (
+from tautolog.core.remote.segments import SEGMENT, RemoteSegment
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.fields import (
     BOOL,
     BYTES,
     FLOAT64,
@@ -29,8 +30,8 @@ from tautolog.core.records.fields import (
     Layout,
     array,
 )
-from tautolog.core.records.varint import read_unsigned
-from tautolog.core.remote.segments import SEGMENT, RemoteSegment
+from tautolog.protocol.records.varint import read_unsigned
+from tautolog.protocol.scram import UserScramCredentialRecord
 
 _FRAME_VERSION: Final = 1
 
@@ -145,20 +146,6 @@ class RemoveTopicRecord(NamedTuple):
     """A topic and its partitions were deleted."""
 
     topic_id: bytes
-
-
-class UserScramCredentialRecord(NamedTuple):
-    """A user has these keys for one SCRAM mechanism."""
-
-    name: str
-    mechanism: int
-    salt: bytes
-    stored_key: bytes
-    server_key: bytes
-    iterations: int
-
-    def __repr__(self) -> str:
-        return f"UserScramCredentialRecord({self.name!r}, {self.mechanism}, keys hidden)"
 
 
 class RemoveUserScramCredentialRecord(NamedTuple):

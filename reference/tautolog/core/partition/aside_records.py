@@ -15,24 +15,24 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
+from tautolog.common.steps import ENTRY, FILE, RECORD, Steps, bytes_cost
 from tautolog.core.log import aside
 from tautolog.core.log.aside import Entry
 from tautolog.core.log.log import Log
 from tautolog.core.log.scan import PIECE
-from tautolog.core.messages._base import Buffer
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.doubts import SINCE_VERSION
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Durable
 from tautolog.core.partition.folders import Folders
 from tautolog.core.partition.partition import Partition
-from tautolog.core.ports import StorageError
-from tautolog.core.problems import SET_ASIDE, OwnProblem
-from tautolog.core.records.batch import Batch
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import ENTRY, FILE, RECORD, Work
-from tautolog.core.steps import Steps, bytes_cost
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.node import Durable
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.problems import SET_ASIDE, OwnProblem
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import Batch
+from tautolog.protocol.topic_partition import TopicPartition
 
 ADVICE: Final = (
     "save them as backup files: tautolog cluster set-aside --save DIRECTORY; "

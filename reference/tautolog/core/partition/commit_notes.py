@@ -18,10 +18,10 @@ from typing import Final
 
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.metadata.doubts import Doubts
-from tautolog.core.node import Durable
 from tautolog.core.partition.partition import Partition
-from tautolog.core.ports import StorageError
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.node import Durable
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.runtime import Runtime
 
 FILE: Final = "leader-commits"
 PAUSE_MS: Final = 200

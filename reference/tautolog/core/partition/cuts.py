@@ -9,16 +9,17 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
+from tautolog.common.steps import FILE
 from tautolog.core.log import aside
 from tautolog.core.log.aside import Reason
 from tautolog.core.log.segment import LOG, file_name
-from tautolog.core.node import Durable
 from tautolog.core.partition.partition import Partition
-from tautolog.core.ports import StorageError
-from tautolog.core.protections import Protection
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import FILE, Work
-from tautolog.core.timers import Action
+from tautolog.core.runtime.node import Durable
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.timers import Action
 
 AGAIN_MS: Final = 5000
 """The pause after an error of the disk. Each attempt may fill the disk for a moment."""

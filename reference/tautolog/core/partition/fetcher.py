@@ -17,11 +17,26 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, cast
 
+from tautolog.common.steps import ENTRY, FILE, RECORD, bytes_cost
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Source
-from tautolog.core.errors import ErrorCode, InvariantBroken
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.fetch import (
+from tautolog.core.errors import InvariantBroken
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.shortening import Shortening
+from tautolog.core.partition.throttles import Throttle
+from tautolog.core.remote.backpressure import Backpressure
+from tautolog.core.runtime.node import CONTROLLERS, Durable, Failure, FailureKind, Outcome
+from tautolog.core.runtime.ports import StorageError, SyncFailed
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.timers import Action
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.fetch import (
     FetchPartition,
     FetchRequest,
     FetchResponse,
@@ -29,24 +44,10 @@ from tautolog.core.messages.fetch import (
     ForgottenTopic,
     PartitionData,
 )
-from tautolog.core.messages.fetch import ReplicaState as Replica
-from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import CONTROLLERS, Durable, Failure, FailureKind, Outcome
-from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.shortening import Shortening
-from tautolog.core.partition.throttles import Throttle
-from tautolog.core.ports import StorageError, SyncFailed
-from tautolog.core.protections import Protection
-from tautolog.core.records.batch import parse
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.reloading import Part
-from tautolog.core.remote.backpressure import Backpressure
-from tautolog.core.runtime import Runtime
-from tautolog.core.situations import Situation
-from tautolog.core.slices import ENTRY, FILE, RECORD, Work
-from tautolog.core.steps import bytes_cost
-from tautolog.core.timers import Action
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.protocol.messages.fetch import ReplicaState as Replica
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.REPLICATION
 

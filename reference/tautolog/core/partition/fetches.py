@@ -13,18 +13,8 @@ from __future__ import annotations
 from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
 from tautolog.core.log.log import Log
-from tautolog.core.messages.fetch import (
-    FetchPartition,
-    FetchRequest,
-    FetchResponse,
-    LeaderIdAndEpoch,
-    NodeEndpoint,
-    PartitionData,
-)
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Peer, Request, Token
 from tautolog.core.partition import read_ahead
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.reads import at_end, is_at_end, read_partition
@@ -34,7 +24,17 @@ from tautolog.core.partition.sessions import Asked, Found, Sessions, Wanted
 from tautolog.core.partition.waiting import WaitingFetches, Watched
 from tautolog.core.quotas import CONSUMED, Quotas
 from tautolog.core.remote.turns import Turns
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.node import Peer, Request, Token
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.fetch import (
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    LeaderIdAndEpoch,
+    NodeEndpoint,
+    PartitionData,
+)
 
 READ_COMMITTED: Final = 1
 BY_RACK: Final = "org.apache.kafka.common.replica.RackAwareReplicaSelector"

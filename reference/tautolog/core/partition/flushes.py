@@ -12,9 +12,9 @@ from functools import partial
 from typing import Final
 
 from tautolog.core.log.config import LogConfig
-from tautolog.core.node import Durable
-from tautolog.core.runtime import Runtime
-from tautolog.core.timers import Action, Timer
+from tautolog.core.runtime.node import Durable
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Action, Timer
 
 NEVER: Final = 2**63 - 1
 """The default of both configs."""

@@ -16,13 +16,13 @@ from collections import OrderedDict
 from collections.abc import Container, Mapping
 from typing import Final
 
+from tautolog.common.steps import FILE, removal_cost
 from tautolog.core.log import aside
 from tautolog.core.metadata.image import Image
-from tautolog.core.node import METADATA_FOLDER
-from tautolog.core.ports import StorageError
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import FILE, Job, Work
-from tautolog.core.steps import removal_cost
+from tautolog.core.runtime.node import METADATA_FOLDER
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Job, Work
 
 DELETED: Final = "-delete"
 STRAY: Final = "-stray"

@@ -15,27 +15,27 @@ from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.throttles import FOLLOWER_REPLICAS
-from tautolog.core.errors import ErrorCode
 from tautolog.core.log.integrity import DamagedData
-from tautolog.core.messages._base import Buffer
-from tautolog.core.messages.fetch import (
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
+from tautolog.core.partition.throttles import Throttle, is_listed
+from tautolog.core.remote import switching_off
+from tautolog.core.runtime.node import Token
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Timer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.fetch import (
     FetchableTopicResponse,
     FetchPartition,
     FetchRequest,
     FetchResponse,
     PartitionData,
 )
-from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Token
-from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
-from tautolog.core.partition.throttles import Throttle, is_listed
-from tautolog.core.ports import StorageError
-from tautolog.core.protections import Protection
-from tautolog.core.remote import switching_off
-from tautolog.core.runtime import Runtime
-from tautolog.core.timers import Timer
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.topic_partition import TopicPartition
 
 LARGEST_ANSWER: Final = 1 << 20
 """The records in one answer, unless the follower asks for more of one partition. Commits wait for the whole answer."""

@@ -15,8 +15,8 @@ from collections.abc import Iterator, Sequence
 
 import attrs
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
+from tautolog.protocol.errors import ErrorCode
 
 
 @attrs.define

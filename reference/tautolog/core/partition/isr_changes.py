@@ -14,11 +14,19 @@ from functools import partial
 from itertools import islice
 from typing import Final, cast
 
-from tautolog.core import slices
+from tautolog.common.steps import RECORD
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.alter_partition import (
+from tautolog.core.metadata import disks, image
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.partition import Partition
+from tautolog.core.runtime import slices
+from tautolog.core.runtime.node import Answer, Durable, Outcome
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.situations import Situation
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.alter_partition import (
     AlterPartitionRequest,
     AlterPartitionRequestPartitionData,
     AlterPartitionRequestTopicData,
@@ -26,20 +34,13 @@ from tautolog.core.messages.alter_partition import (
     AlterPartitionResponsePartitionData,
     BrokerState,
 )
-from tautolog.core.metadata import disks, image
-from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Answer, Durable, Outcome
-from tautolog.core.partition.partition import Partition
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.situations import Situation
-from tautolog.core.topic_partition import TopicIdPartition, TopicPartition
+from tautolog.protocol.topic_partition import TopicIdPartition, TopicPartition
 
 CHANGES = Part.REPLICATION
 
 ALTER_PARTITION: Final = api_keys.ALTER_PARTITION, (3, 3)
 RETRY_MS: Final = 50
-_COST: Final = 5 * slices.RECORD
+_COST: Final = 5 * RECORD
 """The work of the controller for one proposal."""
 
 

@@ -6,10 +6,10 @@ from collections.abc import Iterable
 from typing import TypeAlias
 
 from tautolog.core.log.producers import follows
-from tautolog.core.messages._base import Buffer
-from tautolog.core.messages.produce import PartitionProduceData
 from tautolog.core.partition.validation import Checked, InvalidBatch
-from tautolog.core.records.batch import Batch
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.produce import PartitionProduceData
+from tautolog.protocol.records.batch import Batch
 
 Following: TypeAlias = Iterable[tuple[PartitionProduceData, Checked | None]]
 """The next batches of a client for the same partition, each with the result of its checks if it has one."""

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from tautolog.core.errors import ErrorCode
 from tautolog.core.partition.partition import Committed, Follower, Partition
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.errors import ErrorCode
 
 _FETCHES: Final = 2
 """The first one may have been sent before the question. The second one follows the answer to it."""

@@ -17,29 +17,30 @@ from typing import Final, cast
 
 import attrs
 
+from tautolog.common.steps import ENTRY, FILE
 from tautolog.core.log import aside
 from tautolog.core.log.aside import Entry
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.offset_for_leader_epoch import (
+from tautolog.core.metadata.image import Topic
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.aside_records import AsideRecords
+from tautolog.core.partition.commit_notes import CommitNotes, is_uncommitted
+from tautolog.core.partition.folders import Folders
+from tautolog.core.runtime.node import CONTROLLERS, Answer, Durable, Outcome
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-from tautolog.core.metadata.image import Topic
-from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import CONTROLLERS, Answer, Durable, Outcome
-from tautolog.core.partition.aside_records import AsideRecords
-from tautolog.core.partition.commit_notes import CommitNotes, is_uncommitted
-from tautolog.core.partition.folders import Folders
-from tautolog.core.ports import StorageError
-from tautolog.core.protections import Protection
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import ENTRY, FILE, Work
 
 ASK: Final = api_keys.OFFSET_FOR_LEADER_EPOCH, (4, 4)
 CHANNEL: Final = "leftovers"

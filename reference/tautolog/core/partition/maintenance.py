@@ -15,18 +15,18 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
+from tautolog.common.steps import ENTRY, RECORD, Steps
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.log import Log
 from tautolog.core.log.work import RecoveryWork
-from tautolog.core.node import Durable
 from tautolog.core.partition.partition import Partition
-from tautolog.core.ports import StorageError
-from tautolog.core.protections import Protection
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import ENTRY, RECORD, Job, Work
-from tautolog.core.steps import Steps
-from tautolog.core.timers import Action
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.node import Durable
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Job, Work
+from tautolog.core.runtime.timers import Action
+from tautolog.protocol.topic_partition import TopicPartition
 
 RETENTION: Final = "retention"
 COMPACTION: Final = "compaction"

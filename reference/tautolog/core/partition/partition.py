@@ -16,15 +16,9 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final, Protocol, TypeAlias
 
-from tautolog.core.errors import ErrorCode
+from tautolog.common.steps import finish
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
-from tautolog.core.messages._base import Buffer
-from tautolog.core.messages.fetch import (
-    EpochEndOffset,
-    FetchPartition,
-    PartitionData,
-)
 from tautolog.core.metadata import image
 from tautolog.core.metadata.doubts import NO_DOUBTS
 from tautolog.core.partition.flushes import Flushes
@@ -32,24 +26,18 @@ from tautolog.core.partition.in_sync import InSync
 from tautolog.core.partition.joining import Following, join
 from tautolog.core.partition.results import Appended, failed
 from tautolog.core.partition.validation import Checked, InvalidBatch, check_quickly, reading
-from tautolog.core.ports import Instant, StorageError
-from tautolog.core.protections import Protection
-from tautolog.core.records.batch import (
-    NO_PRODUCER_ID,
-    Batch,
-    assign,
-    batches,
-    check,
-    parse,
-    stamp,
-)
-from tautolog.core.records.control import EndMarker, build_end_marker
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Pair, build
-from tautolog.core.records.timestamps import mend
 from tautolog.core.remote.segments import RemoteLog
-from tautolog.core.steps import finish
-from tautolog.core.timers import Action
+from tautolog.core.runtime.ports import Instant, StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.timers import Action
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.fetch import EpochEndOffset, FetchPartition, PartitionData
+from tautolog.protocol.records.batch import NO_PRODUCER_ID, Batch, assign, batches, check, parse, stamp
+from tautolog.protocol.records.control import EndMarker, build_end_marker
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import Pair, build
+from tautolog.protocol.records.timestamps import mend
 
 
 class WaitingConsumer(Protocol):

@@ -14,8 +14,8 @@ from functools import partial
 from typing import Final
 
 from tautolog.core.log.log import Log
-from tautolog.core.ports import StorageError
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.runtime import Runtime
 
 SMALLEST: Final = 256 << 10
 """A smaller read is cheaper than the additional step."""

@@ -7,18 +7,18 @@ from __future__ import annotations
 
 from typing import Final
 
-from tautolog.core.errors import ErrorCode
 from tautolog.core.log.integrity import DamagedData
-from tautolog.core.messages._base import Buffer
-from tautolog.core.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition, PartitionData
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
 from tautolog.core.partition.waiting import Watched
-from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import HEADER_SIZE, parse
 from tautolog.core.remote.cache import NotLoaded, Unreadable
 from tautolog.core.remote.reading import Read, RemoteReads
 from tautolog.core.remote.turns import Turns
+from tautolog.core.runtime.ports import StorageError
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition, PartitionData
+from tautolog.protocol.records.batch import HEADER_SIZE, parse
 
 MOST_LOADING: Final = 32
 """The partitions of one fetch that wait for the store. The others come later, because each arrival lets the fetch read all again."""

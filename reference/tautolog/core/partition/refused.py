@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import Final, TypeAlias
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.produce import PartitionProduceData, TopicProduceData
 from tautolog.core.metadata.names import MAX_LENGTH
 from tautolog.core.partition.partition import Partition
-from tautolog.core.records.batch import parse
-from tautolog.core.records.errors import RecordsError
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.produce import PartitionProduceData, TopicProduceData
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.errors import RecordsError
 
 MOST_BATCHES: Final = 10_000
 KEEP_MS: Final = 60_000

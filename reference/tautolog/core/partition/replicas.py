@@ -15,11 +15,12 @@ from functools import partial
 from itertools import filterfalse
 from typing import Final
 
+from tautolog.common.steps import ENTRY, FILE, RECORD, Steps, finish
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.errors import ErrorCode, InvariantBroken
+from tautolog.core.errors import InvariantBroken
 from tautolog.core.log.aside import is_entry
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import NO_EPOCH
@@ -40,17 +41,17 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replication import Replication
 from tautolog.core.partition.synced_ends import SyncedEnds
 from tautolog.core.partition.turns import Turns
-from tautolog.core.ports import StorageError, SyncFailed
-from tautolog.core.protections import Protection
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.restarting import Restarts
 from tautolog.core.remote.searching import Searches
-from tautolog.core.runtime import Runtime
-from tautolog.core.situations import Situation
-from tautolog.core.slices import ENTRY, FILE, RECORD, Job, Work
-from tautolog.core.steps import Steps, finish
-from tautolog.core.timers import Action
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.ports import StorageError, SyncFailed
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.slices import Job, Work
+from tautolog.core.runtime.timers import Action
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.topic_partition import TopicPartition
 
 OPEN_AGAIN_MS: Final = 5000
 OPENING: Final = "opening"

@@ -7,9 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.throttles import FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS
-from tautolog.core.messages.fetch import FetchRequest, FetchResponse
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Token
 from tautolog.core.partition.fetcher import Fetcher
 from tautolog.core.partition.followers import Followers
 from tautolog.core.partition.isr_changes import IsrChanges
@@ -17,11 +15,13 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.reports import LogReports
 from tautolog.core.partition.shortening import Shortening
 from tautolog.core.partition.throttles import Throttle
-from tautolog.core.protections import Protection
-from tautolog.core.reloading import Part
 from tautolog.core.remote.backpressure import Backpressure
-from tautolog.core.runtime import Runtime
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.node import Token
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.messages.fetch import FetchRequest, FetchResponse
+from tautolog.protocol.topic_partition import TopicPartition
 
 CHANGES = Part.REPLICATION
 

@@ -17,19 +17,19 @@ from itertools import islice
 from typing import Final, cast
 
 from tautolog.core.channel import ControllerChannel
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.report_logs import ReportedEpoch, ReportedLog, ReportLogsRequest, ReportLogsResponse
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.doubts import SINCE_VERSION
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Answer, FailureKind, Outcome
 from tautolog.core.partition.partition import Partition
-from tautolog.core.ports import StorageError
-from tautolog.core.problems import LOST, OwnProblem
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.timers import Timer
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.node import Answer, FailureKind, Outcome
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.problems import LOST, OwnProblem
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Timer
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.report_logs import ReportedEpoch, ReportedLog, ReportLogsRequest, ReportLogsResponse
+from tautolog.protocol.topic_partition import TopicPartition
 
 CHANGES = Part.REPLICATION
 

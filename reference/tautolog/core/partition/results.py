@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.fetch import EpochEndOffset, LeaderIdAndEpoch, PartitionData, SnapshotId
-from tautolog.core.records.batch import Batch
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.fetch import EpochEndOffset, LeaderIdAndEpoch, PartitionData, SnapshotId
+from tautolog.protocol.records.batch import Batch
 
 NO_DIVERGENCE: Final = EpochEndOffset()
 NO_LEADER: Final = LeaderIdAndEpoch()

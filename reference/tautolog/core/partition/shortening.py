@@ -25,9 +25,9 @@ from tautolog.core.partition.commit_notes import is_uncommitted
 from tautolog.core.partition.cuts import cut_aside
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.reports import LogReports
-from tautolog.core.protections import Protection
-from tautolog.core.runtime import Runtime
-from tautolog.core.timers import Action
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Action
 
 DISPUTE_MS: Final = 200
 """The pause before a follower that has disputed its leader fetches again."""

@@ -13,19 +13,20 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final, cast
 
+from tautolog.common.steps import ENTRY
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.messages.report_logs import ReportedLog, ReportLogsRequest, ReportLogsResponse
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.doubts import SINCE_VERSION
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Answer, Durable, Outcome
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.reports import AT_ONCE, REPORT_LOGS
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import ENTRY, Work
-from tautolog.core.timers import Action, Timer
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.node import Answer, Durable, Outcome
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.timers import Action, Timer
+from tautolog.protocol.messages.report_logs import ReportedLog, ReportLogsRequest, ReportLogsResponse
+from tautolog.protocol.topic_partition import TopicPartition
 
 INTERVAL: Final = "log.flush.offset.checkpoint.interval.ms"
 SOON_MS: Final = 100

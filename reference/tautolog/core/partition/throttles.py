@@ -19,7 +19,7 @@ from tautolog.core.configs.throttles import FOLLOWER_RATE, FOLLOWER_REPLICAS
 from tautolog.core.metadata import displaced
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.runtime import Runtime
 
 UNLIMITED: Final = 2**63 - 1
 

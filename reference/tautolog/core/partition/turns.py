@@ -13,10 +13,11 @@ from functools import partial
 from itertools import accumulate
 from typing import NamedTuple
 
-from tautolog.core.node import Disconnect, Peer
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import BUDGET, FILE, Job, Work
-from tautolog.core.timers import Action
+from tautolog.common.steps import FILE
+from tautolog.core.runtime.node import Disconnect, Peer
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import BUDGET, Job, Work
+from tautolog.core.runtime.timers import Action
 
 
 class _Turn(NamedTuple):

@@ -18,10 +18,11 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple, TypeAlias
 
-from tautolog.core.errors import ErrorCode
+from tautolog.common.steps import ENTRY, Steps, bytes_cost
 from tautolog.core.log.config import ANY_RECORD_BYTES, LogConfig
-from tautolog.core.messages._base import Buffer
-from tautolog.core.records.batch import (
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import (
     CHECKED_FROM,
     COMPRESSION_MASK,
     CONTROL,
@@ -35,14 +36,12 @@ from tautolog.core.records.batch import (
     stamp,
     wrapped,
 )
-from tautolog.core.records.codecs import Codec, packing, unpacked
-from tautolog.core.records.crc32c import crc32c
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import all_fields
-from tautolog.core.records.timestamps import ABSURD, DAY_MS, ends_as_stated, filled, walk
-from tautolog.core.records.varint import read_varint
-from tautolog.core.slices import ENTRY
-from tautolog.core.steps import Steps, bytes_cost
+from tautolog.protocol.records.codecs import Codec, packing, unpacked
+from tautolog.protocol.records.crc32c import crc32c
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import all_fields
+from tautolog.protocol.records.timestamps import ABSURD, DAY_MS, ends_as_stated, filled, walk
+from tautolog.protocol.records.varint import read_varint
 
 NO_TIMESTAMP: Final = -1
 ZSTD: Final = 4

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Generic, Protocol, TypeVar
 
-from tautolog.core.node import Token
 from tautolog.core.partition.partition import Partition, WaitingConsumer
-from tautolog.core.runtime import Runtime
-from tautolog.core.timers import Timer
+from tautolog.core.runtime.node import Token
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Timer
 
 F = TypeVar("F")
 

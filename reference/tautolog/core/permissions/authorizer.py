@@ -21,7 +21,7 @@ from tautolog.core.metadata.acls import (
     ResourceType,
 )
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import ITSELF, Peer
+from tautolog.core.runtime.node import ITSELF, Peer
 
 _UNUSED: Final = "\0"
 """No topic has this character. So a prefix with it stands for the topics that have no more specific ACL."""

@@ -16,18 +16,18 @@ from functools import cache
 from typing import Any, Final
 
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.errors import ErrorCode, ProtocolError
-from tautolog.core.messages._base import ZERO_UUID, Message
 from tautolog.core.metadata.acls import (
     CLUSTER_NAME,
     Operation,
     ResourceType,
 )
-from tautolog.core.node import Peer, Report, Request
 from tautolog.core.permissions.authorizer import Authorizer
 from tautolog.core.permissions.refusals import Shape, add_result, empty_answer, name_of, parts_of, refuse, shape_of
+from tautolog.core.runtime.node import Peer, Report, Request
 from tautolog.core.security import audit
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ErrorCode, ProtocolError
+from tautolog.protocol.messages._base import ZERO_UUID, Message
 
 MOST_LINES: Final = 20
 """The maximum number of audit lines for one request."""

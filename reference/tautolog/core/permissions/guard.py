@@ -12,20 +12,21 @@ from functools import partial
 from typing import Final, NoReturn
 
 from tautolog.core import api
-from tautolog.core.errors import NodeRefused, ProtocolError
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.produce import ProduceRequest
+from tautolog.core.errors import NodeRefused
 from tautolog.core.metadata.acls import (
     CLUSTER_NAME,
     Operation,
     ResourceType,
 )
-from tautolog.core.node import CONTROLLERS, Peer, Request
 from tautolog.core.permissions.authorizer import Authorizer
 from tautolog.core.permissions.check import Check, Denied
 from tautolog.core.permissions.rules import OPEN, RULES
-from tautolog.core.runtime import EditingToken
+from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
+from tautolog.core.runtime.runtime import EditingToken
 from tautolog.core.services import Services
+from tautolog.protocol.errors import ProtocolError
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.produce import ProduceRequest
 
 QUIET_MS: Final = 60_000
 """A refused node tries again many times in a second. The log has only its first refusal in this time."""

@@ -13,7 +13,7 @@ from importlib import import_module
 from typing import Any, Final, TypeAlias, cast, get_args, get_type_hints
 
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.messages._base import Message
+from tautolog.protocol.messages._base import Message
 
 Shape: TypeAlias = tuple[tuple[str, str], ...]
 """The lists from the outermost to the innermost: the field in the request, and the field in the answer."""

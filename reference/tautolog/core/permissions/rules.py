@@ -10,14 +10,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, TypeAlias
 
-from tautolog.core import problems
 from tautolog.core.api import find_coordinator
 from tautolog.core.api.metadata import NOT_ASKED
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.messages.metadata import MetadataResponseTopic
 from tautolog.core.metadata.acls import (
     CLUSTER_NAME,
     Operation,
@@ -27,6 +23,10 @@ from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.permissions.check import Check, Denied, remove_parts
 from tautolog.core.permissions.refusals import Shape, add_result, empty_answer, name_of
 from tautolog.core.remote import sizes
+from tautolog.core.runtime import problems
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.metadata import MetadataResponseTopic
 
 Step: TypeAlias = Callable[[Check], None]
 

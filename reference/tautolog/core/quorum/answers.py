@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from tautolog.core.control import METADATA_TOPIC_ID
-from tautolog.core.messages.fetch import (
+from tautolog.core.quorum.member import TOPIC, Member
+from tautolog.core.runtime.control import METADATA_TOPIC_ID
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages.fetch import (
     FetchableTopicResponse,
     FetchResponse,
     LeaderIdAndEpoch,
     NodeEndpoint,
     PartitionData,
 )
-from tautolog.core.quorum.member import TOPIC, Member
-from tautolog.core.reloading import Part
 
 CHANGES = Part.QUORUM
 

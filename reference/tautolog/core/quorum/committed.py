@@ -15,14 +15,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from tautolog.core.node import Address
-from tautolog.core.ports import StorageError
 from tautolog.core.quorum import notes
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.records import EpochStart
 from tautolog.core.quorum.snapshots import SnapshotId
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.node import Address
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
 
 CHANGES = Part.QUORUM
 

@@ -7,7 +7,11 @@ the two changes, and a script might go on to the next disk.
 
 from __future__ import annotations
 
-from tautolog.core.messages.describe_quorum import (
+from tautolog.core.quorum.leader import Leader, Progress
+from tautolog.core.quorum.member import TOPIC, Member
+from tautolog.core.quorum.voters import Voters
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages.describe_quorum import (
     DescribeQuorumResponse,
     DescribeQuorumResponsePartitionData,
     DescribeQuorumResponseTopicData,
@@ -15,10 +19,6 @@ from tautolog.core.messages.describe_quorum import (
     Node,
     ReplicaState,
 )
-from tautolog.core.quorum.leader import Leader, Progress
-from tautolog.core.quorum.member import TOPIC, Member
-from tautolog.core.quorum.voters import Voters
-from tautolog.core.reloading import Part
 
 CHANGES = Part.QUORUM
 

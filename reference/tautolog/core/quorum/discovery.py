@@ -20,31 +20,21 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple, cast
 
-from tautolog.core.control import METADATA_TOPIC_ID
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.api_versions import ApiVersion, ApiVersionsResponse
-from tautolog.core.messages.describe_cluster import (
+from tautolog.core.quorum.member import TOPIC
+from tautolog.core.runtime.control import METADATA_TOPIC_ID
+from tautolog.core.runtime.node import Address, Disconnect, Durable, Failure, Left, Outcome, Peer, Ready, Request
+from tautolog.core.runtime.ports import Chance, Instant, Storage
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
+from tautolog.protocol.messages.describe_cluster import (
     DescribeClusterBroker,
     DescribeClusterRequest,
     DescribeClusterResponse,
 )
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
-from tautolog.core.node import (
-    Address,
-    Disconnect,
-    Durable,
-    Failure,
-    Left,
-    Outcome,
-    Peer,
-    Ready,
-    Request,
-)
-from tautolog.core.ports import Chance, Instant, Storage
-from tautolog.core.quorum.member import TOPIC
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 
 CHANGES = Part.QUORUM
 

@@ -15,11 +15,17 @@ from __future__ import annotations
 from functools import partial
 from typing import Final, cast
 
-from tautolog.core.control import VOTES
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.messages.vote import (
+from tautolog.core.quorum import given_up
+from tautolog.core.quorum.member import TOPIC, Member
+from tautolog.core.quorum.state import NOBODY
+from tautolog.core.runtime.control import VOTES
+from tautolog.core.runtime.node import Durable, Failure, Outcome
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.vote import (
     NodeEndpoint,
     VoteRequest,
     VoteRequestPartitionData,
@@ -28,12 +34,6 @@ from tautolog.core.messages.vote import (
     VoteResponsePartitionData,
     VoteResponseTopicData,
 )
-from tautolog.core.node import Durable, Failure, Outcome
-from tautolog.core.protections import Protection
-from tautolog.core.quorum import given_up
-from tautolog.core.quorum.member import TOPIC, Member
-from tautolog.core.quorum.state import NOBODY
-from tautolog.core.reloading import Part
 
 CHANGES = Part.METADATA_LOG
 

@@ -13,29 +13,29 @@ from __future__ import annotations
 from functools import partial
 from typing import Final, cast
 
-from tautolog.core.control import METADATA_FETCHES, METADATA_TOPIC_ID, VOTES
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
-from tautolog.core.messages.fetch import ReplicaState as Replica
-from tautolog.core.messages.fetch_snapshot import (
+from tautolog.core.quorum import given_up, snapshots
+from tautolog.core.quorum.member import TOPIC, Member
+from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
+from tautolog.core.quorum.state import NOBODY
+from tautolog.core.runtime.control import METADATA_FETCHES, METADATA_TOPIC_ID, VOTES
+from tautolog.core.runtime.node import Durable, Failure, FailureKind, Outcome
+from tautolog.core.runtime.ports import NewerDataError, StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.timers import Action, Timer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
+from tautolog.protocol.messages.fetch import ReplicaState as Replica
+from tautolog.protocol.messages.fetch_snapshot import (
     FetchSnapshotRequest,
     FetchSnapshotRequestPartitionSnapshot,
     FetchSnapshotRequestSnapshotId,
     FetchSnapshotRequestTopicSnapshot,
     FetchSnapshotResponse,
 )
-from tautolog.core.node import Durable, Failure, FailureKind, Outcome
-from tautolog.core.ports import NewerDataError, StorageError
-from tautolog.core.protections import Protection
-from tautolog.core.quorum import given_up, snapshots
-from tautolog.core.quorum.member import TOPIC, Member
-from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
-from tautolog.core.quorum.state import NOBODY
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.reloading import Part
-from tautolog.core.situations import Situation
-from tautolog.core.timers import Action, Timer
+from tautolog.protocol.records.errors import RecordsError
 
 CHANGES = Part.QUORUM
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final, NoReturn
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.node import METADATA_FOLDER, Answer, Outcome
-from tautolog.core.ports import DiskGivenUpError, Storage, StorageError
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.node import METADATA_FOLDER, Answer, Outcome
+from tautolog.core.runtime.ports import DiskGivenUpError, Storage, StorageError
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.errors import ErrorCode
 
 CHANGES = Part.QUORUM
 

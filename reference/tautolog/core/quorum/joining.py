@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from typing import Final, cast
 
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.add_raft_voter import AddRaftVoterRequest, AddRaftVoterResponse, Listener
-from tautolog.core.node import Answer, Durable, Outcome
 from tautolog.core.quorum.member import Member
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.node import Answer, Durable, Outcome
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.add_raft_voter import AddRaftVoterRequest, AddRaftVoterResponse, Listener
 
 CHANGES = Part.QUORUM
 

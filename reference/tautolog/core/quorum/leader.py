@@ -14,23 +14,33 @@ from typing import Final
 
 import attrs
 
-from tautolog.core.control import VOTES
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.messages.begin_quorum_epoch import (
+from tautolog.core.quorum.answers import fetched
+from tautolog.core.quorum.member import TOPIC, Member
+from tautolog.core.quorum.records import Voter, kraft_version, leader_change, voters_record
+from tautolog.core.quorum.voters import Voters
+from tautolog.core.runtime.control import VOTES
+from tautolog.core.runtime.node import Durable, Failure, Outcome, Token
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.timers import Timer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.begin_quorum_epoch import (
     BeginQuorumEpochRequest,
     BeginQuorumEpochRequestPartitionData,
     BeginQuorumEpochRequestTopicData,
     LeaderEndpoint,
 )
-from tautolog.core.messages.end_quorum_epoch import (
+from tautolog.protocol.messages.end_quorum_epoch import (
     EndQuorumEpochRequest,
     EndQuorumEpochRequestPartitionData,
     EndQuorumEpochRequestTopicData,
     ReplicaInfo,
 )
-from tautolog.core.messages.fetch import (
+from tautolog.protocol.messages.fetch import (
     EpochEndOffset,
     FetchPartition,
     FetchRequest,
@@ -38,17 +48,7 @@ from tautolog.core.messages.fetch import (
     PartitionData,
     SnapshotId,
 )
-from tautolog.core.node import Durable, Failure, Outcome, Token
-from tautolog.core.ports import StorageError
-from tautolog.core.protections import Protection
-from tautolog.core.quorum.answers import fetched
-from tautolog.core.quorum.member import TOPIC, Member
-from tautolog.core.quorum.records import Voter, kraft_version, leader_change, voters_record
-from tautolog.core.quorum.voters import Voters
-from tautolog.core.records.record import Pair
-from tautolog.core.reloading import Part
-from tautolog.core.situations import Situation
-from tautolog.core.timers import Timer
+from tautolog.protocol.records.record import Pair
 
 CHANGES = Part.QUORUM
 

@@ -9,22 +9,23 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from tautolog.common.steps import KIBIBYTE, RECORD
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
-from tautolog.core.messages._base import Buffer
-from tautolog.core.node import METADATA_FOLDER
-from tautolog.core.ports import StorageError
 from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.records import ControlType, EpochStart, control_type, read_voters
 from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
 from tautolog.core.quorum.voters import VoterHistory, Voters
-from tautolog.core.records.batch import Batch, batches, check, parse
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Pair, batch_records, build
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import KIBIBYTE, RECORD, Job, Work
+from tautolog.core.runtime.node import METADATA_FOLDER
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Job, Work
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import Batch, batches, check, parse
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import Pair, batch_records, build
 
 CHANGES = Part.METADATA_LOG
 

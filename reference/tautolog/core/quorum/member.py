@@ -6,9 +6,6 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple, Protocol
 
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.node import METADATA_FOLDER, Address
-from tautolog.core.protections import Protection
 from tautolog.core.quorum import state
 from tautolog.core.quorum.committed import Committed
 from tautolog.core.quorum.log import MetadataLog
@@ -16,9 +13,12 @@ from tautolog.core.quorum.records import VoterEndpoint
 from tautolog.core.quorum.snapshots import Snapshot
 from tautolog.core.quorum.state import NOBODY, ElectionState
 from tautolog.core.quorum.voters import Voters
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import Work
+from tautolog.core.runtime.node import METADATA_FOLDER, Address
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.messages._base import ZERO_UUID
 
 CHANGES = Part.QUORUM
 

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from zlib import crc32
 
-from tautolog.core.node import METADATA_FOLDER
-from tautolog.core.ports import Storage
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.node import METADATA_FOLDER
+from tautolog.core.runtime.ports import Storage
+from tautolog.core.runtime.reloading import Part
 
 CHANGES = Part.QUORUM
 

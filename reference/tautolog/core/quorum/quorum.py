@@ -18,33 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.begin_quorum_epoch import (
-    BeginQuorumEpochRequest,
-    BeginQuorumEpochResponse,
-    BeginQuorumEpochResponsePartitionData,
-    BeginQuorumEpochResponseTopicData,
-)
-from tautolog.core.messages.describe_quorum import DescribeQuorumResponse
-from tautolog.core.messages.end_quorum_epoch import (
-    EndQuorumEpochRequest,
-    EndQuorumEpochResponse,
-    EndQuorumEpochResponsePartitionData,
-    EndQuorumEpochResponseTopicData,
-)
-from tautolog.core.messages.fetch import FetchRequest, FetchResponse, PartitionData
-from tautolog.core.messages.fetch_snapshot import (
-    FetchSnapshotRequest,
-    FetchSnapshotResponse,
-    FetchSnapshotResponsePartitionSnapshot,
-    FetchSnapshotResponseSnapshotId,
-    FetchSnapshotResponseTopicSnapshot,
-    LeaderIdAndEpoch,
-)
-from tautolog.core.messages.vote import VoteRequest, VoteResponse
-from tautolog.core.node import Durable, Token
-from tautolog.core.ports import StorageError
-from tautolog.core.protections import Protection
+from tautolog.common.steps import ENTRY, finish
 from tautolog.core.quorum import given_up, state
 from tautolog.core.quorum.answers import fetched
 from tautolog.core.quorum.description import describe
@@ -58,11 +32,37 @@ from tautolog.core.quorum.records import VoterEndpoint
 from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
 from tautolog.core.quorum.state import NOBODY, ElectionState
 from tautolog.core.quorum.voters import Voters
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.situations import Situation
-from tautolog.core.slices import ENTRY, Job, Work
-from tautolog.core.steps import finish
+from tautolog.core.runtime.node import Durable, Token
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.slices import Job, Work
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.begin_quorum_epoch import (
+    BeginQuorumEpochRequest,
+    BeginQuorumEpochResponse,
+    BeginQuorumEpochResponsePartitionData,
+    BeginQuorumEpochResponseTopicData,
+)
+from tautolog.protocol.messages.describe_quorum import DescribeQuorumResponse
+from tautolog.protocol.messages.end_quorum_epoch import (
+    EndQuorumEpochRequest,
+    EndQuorumEpochResponse,
+    EndQuorumEpochResponsePartitionData,
+    EndQuorumEpochResponseTopicData,
+)
+from tautolog.protocol.messages.fetch import FetchRequest, FetchResponse, PartitionData
+from tautolog.protocol.messages.fetch_snapshot import (
+    FetchSnapshotRequest,
+    FetchSnapshotResponse,
+    FetchSnapshotResponsePartitionSnapshot,
+    FetchSnapshotResponseSnapshotId,
+    FetchSnapshotResponseTopicSnapshot,
+    LeaderIdAndEpoch,
+)
+from tautolog.protocol.messages.vote import VoteRequest, VoteResponse
 
 CHANGES = Part.QUORUM
 

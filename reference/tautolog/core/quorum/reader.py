@@ -14,27 +14,28 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Final, cast
 
-from tautolog.core.control import METADATA_READS, METADATA_TOPIC_ID
-from tautolog.core.messages._base import Buffer, Message
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
-from tautolog.core.messages.fetch_snapshot import (
+from tautolog.common.steps import ENTRY
+from tautolog.core.quorum import snapshots
+from tautolog.core.quorum.follower import FETCH, FETCH_SNAPSHOT
+from tautolog.core.quorum.member import TOPIC, Member, StateMachine
+from tautolog.core.quorum.snapshots import SnapshotId
+from tautolog.core.quorum.state import NOBODY
+from tautolog.core.runtime.control import METADATA_READS, METADATA_TOPIC_ID
+from tautolog.core.runtime.node import Answer, Durable, Outcome
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.messages._base import Buffer, Message
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from tautolog.protocol.messages.fetch_snapshot import (
     FetchSnapshotRequest,
     FetchSnapshotRequestPartitionSnapshot,
     FetchSnapshotRequestSnapshotId,
     FetchSnapshotRequestTopicSnapshot,
     FetchSnapshotResponse,
 )
-from tautolog.core.node import Answer, Durable, Outcome
-from tautolog.core.quorum import snapshots
-from tautolog.core.quorum.follower import FETCH, FETCH_SNAPSHOT
-from tautolog.core.quorum.member import TOPIC, Member, StateMachine
-from tautolog.core.quorum.snapshots import SnapshotId
-from tautolog.core.quorum.state import NOBODY
-from tautolog.core.records.batch import batches, check
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import batch_records
-from tautolog.core.reloading import Part
-from tautolog.core.slices import ENTRY, Work
+from tautolog.protocol.records.batch import batches, check
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import batch_records
 
 CHANGES = Part.QUORUM
 

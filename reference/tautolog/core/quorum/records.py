@@ -7,10 +7,10 @@ from enum import IntEnum
 from struct import Struct
 from typing import Final, NamedTuple
 
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.fields import INT16, INT32, INT32S, INT64, STRING, UINT16, UUID, UUIDS, Layout, array
-from tautolog.core.records.record import Pair, Record
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.fields import INT16, INT32, INT32S, INT64, STRING, UINT16, UUID, UUIDS, Layout, array
+from tautolog.protocol.records.record import Pair, Record
 
 CHANGES = Part.QUORUM
 

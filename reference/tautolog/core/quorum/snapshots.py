@@ -11,9 +11,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
-from tautolog.core.messages._base import Buffer
-from tautolog.core.node import METADATA_FOLDER
-from tautolog.core.ports import Storage
 from tautolog.core.quorum.records import (
     ControlType,
     EpochStart,
@@ -26,10 +23,13 @@ from tautolog.core.quorum.records import (
     voters_record,
 )
 from tautolog.core.quorum.voters import Voters
-from tautolog.core.records.batch import Batch, batches, check
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Pair, batch_records, build
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.node import METADATA_FOLDER
+from tautolog.core.runtime.ports import Storage
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import Batch, batches, check
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import Pair, batch_records, build
 
 CHANGES = Part.QUORUM
 

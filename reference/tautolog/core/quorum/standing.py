@@ -13,8 +13,8 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.core.messages import describe_quorum as messages
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages import describe_quorum as messages
 
 CHANGES = Part.QUORUM
 

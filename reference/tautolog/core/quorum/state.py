@@ -9,10 +9,10 @@ import json
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from typing import Final, NamedTuple
 
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.node import METADATA_FOLDER
-from tautolog.core.ports import NewerDataError, Storage, StorageError
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.node import METADATA_FOLDER
+from tautolog.core.runtime.ports import NewerDataError, Storage, StorageError
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages._base import ZERO_UUID
 
 CHANGES = Part.METADATA_LOG
 

@@ -14,18 +14,18 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias, cast
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.vote import VoteRequest, VoteRequestPartitionData, VoteRequestTopicData, VoteResponse
-from tautolog.core.node import CONTROLLERS, Answer, Durable, Outcome
-from tautolog.core.ports import StorageError
-from tautolog.core.protections import Protection
 from tautolog.core.quorum.election import VOTE
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.member import TOPIC
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.voters import Voters
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.node import CONTROLLERS, Answer, Durable, Outcome
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.vote import VoteRequest, VoteRequestPartitionData, VoteRequestTopicData, VoteResponse
 
 CHANGES = Part.QUORUM
 

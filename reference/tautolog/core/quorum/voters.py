@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.node import Address
 from tautolog.core.quorum.records import Voter, VotersRecord
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.node import Address
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages._base import ZERO_UUID
 
 CHANGES = Part.QUORUM
 

@@ -11,11 +11,12 @@ from contextlib import suppress
 from struct import Struct
 from typing import Final
 
-from tautolog.core.clock import Clock
+from tautolog.common.steps import ENTRY, FILE
 from tautolog.core.log.log import Log
-from tautolog.core.ports import Storage, StorageError
-from tautolog.core.records.crc32c import crc32c
-from tautolog.core.slices import ENTRY, FILE, Work
+from tautolog.core.runtime.clock import Clock
+from tautolog.core.runtime.ports import Storage, StorageError
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.records.crc32c import crc32c
 
 NAME: Final = "segment-times"
 _ENTRY: Final = Struct(">qq")

@@ -17,10 +17,10 @@ from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.problems import OwnProblem
 from tautolog.core.remote.outages import Outages
-from tautolog.core.runtime import Runtime
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.topic_partition import TopicPartition
 
 LIMIT: Final = "remote.upload.backlog.bytes"
 SHARE: Final = 0.9

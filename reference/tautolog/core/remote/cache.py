@@ -18,17 +18,17 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
+from tautolog.common.steps import Steps
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.partition.partition import WaitingConsumer
-from tautolog.core.ports import StorageError
-from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.rate import RateLimit
 from tautolog.core.remote.tasks import Task
-from tautolog.core.runtime import Runtime
-from tautolog.core.steps import Steps
-from tautolog.core.store_calls import NotFound, StoreFailure
-from tautolog.core.timers import Action, Timer
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.store_calls import NotFound, StoreFailure
+from tautolog.core.runtime.timers import Action, Timer
+from tautolog.protocol.records.errors import RecordsError
 
 SIZE: Final = "remote.read.cache.bytes"
 AT_ONCE: Final = "remote.log.reader.threads"

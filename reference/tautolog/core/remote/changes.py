@@ -6,12 +6,12 @@ from functools import partial
 from typing import Final, cast
 
 from tautolog.core.channel import ControllerChannel
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.alter_remote_log import AlterRemoteLogRequest, AlterRemoteLogResponse
-from tautolog.core.messages.api_keys import ALTER_REMOTE_LOG
-from tautolog.core.node import Failure, Outcome
 from tautolog.core.remote.tasks import LONGEST_BACKOFF_MS, Task, longer
-from tautolog.core.slices import Work
+from tautolog.core.runtime.node import Failure, Outcome
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_remote_log import AlterRemoteLogRequest, AlterRemoteLogResponse
+from tautolog.protocol.messages.api_keys import ALTER_REMOTE_LOG
 
 _TIMEOUT_MS: Final = 5000
 _IMAGE_MS: Final = 250

@@ -12,22 +12,22 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
+from tautolog.common.steps import Steps
 from tautolog.core.metadata.data_version import older_than
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import StoreClaimRecord
-from tautolog.core.problems import OwnProblem
-from tautolog.core.protections import Protection
 from tautolog.core.remote import claims
 from tautolog.core.remote.claims import State
 from tautolog.core.remote.place import Origin
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.tasks import Task, longer
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import Work
-from tautolog.core.steps import Steps
-from tautolog.core.store_calls import URL, NotFound, StoreFailure
-from tautolog.core.timers import Action
+from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.store_calls import URL, NotFound, StoreFailure
+from tautolog.core.runtime.timers import Action
 
 OVERDUE_MS: Final = 60_000
 """The time without a renewal after which a broker reports it."""

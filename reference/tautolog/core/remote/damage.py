@@ -13,14 +13,14 @@ from typing import Any, Final
 import attrs
 
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.problems import OwnProblem
-from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote.cache import Entry, Range
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.segments import RemoteSegment
-from tautolog.core.runtime import Runtime
-from tautolog.core.store_calls import NotFound, StoreFailure
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.store_calls import NotFound, StoreFailure
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 KIND: Final = "remote-data-missing"
 AGAIN_MS: Final = 5000, 30_000

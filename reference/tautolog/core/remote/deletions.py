@@ -14,8 +14,8 @@ from typing import Final
 from tautolog.core.remote.claim_view import ClaimView
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.tasks import Task
-from tautolog.core.slices import Work
-from tautolog.core.store_calls import MOST_KEYS
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.store_calls import MOST_KEYS
 
 MOST_WAITING: Final = 10 * MOST_KEYS
 """A list stops collecting at this number of objects."""

@@ -16,22 +16,22 @@ from typing import Final
 
 import attrs
 
+from tautolog.common.steps import ENTRY, RECORD, Steps, restarting
 from tautolog.core.log.log import Log
 from tautolog.core.log.retention import count_expired, loading_candidates
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
-from tautolog.core.problems import OwnProblem
-from tautolog.core.protections import Protection
 from tautolog.core.remote import keys
 from tautolog.core.remote.claim_view import ClaimView
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.segments import RemoteSegment
 from tautolog.core.remote.tasks import LONGEST_BACKOFF_MS, Task, longer
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import ENTRY, RECORD, Work
-from tautolog.core.steps import Steps, restarting
-from tautolog.core.store_calls import Page, StoreFailure
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.store_calls import Page, StoreFailure
+from tautolog.protocol.topic_partition import TopicPartition
 
 LISTS_AT_ONCE: Final = 4
 VALID_MS: Final = 10_000

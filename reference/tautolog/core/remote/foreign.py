@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from tautolog.common.steps import RECORD
 from tautolog.core.metadata.image import Partition
 from tautolog.core.remote import keys
 from tautolog.core.remote.claim_view import ClaimView
@@ -20,7 +21,7 @@ from tautolog.core.remote.keys import UploadName
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.sweeps import is_garbage, published
 from tautolog.core.remote.tasks import Task
-from tautolog.core.slices import RECORD, Work
+from tautolog.core.runtime.slices import Work
 
 
 class Foreign:

@@ -16,15 +16,12 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
+from tautolog.common.steps import Steps
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.segment import Segment
-from tautolog.core.messages.alter_remote_log import AlterRemoteLogRequest
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
-from tautolog.core.ports import StorageError
-from tautolog.core.protections import Protection
-from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote import keys, policy
 from tautolog.core.remote.changes import asking
 from tautolog.core.remote.claim_view import ClaimView
@@ -35,12 +32,15 @@ from tautolog.core.remote.slots import Slot, Slots
 from tautolog.core.remote.tasks import LONGEST_BACKOFF_MS, Task
 from tautolog.core.remote.upkeep import Upkeep
 from tautolog.core.remote.uploads import Copies, Upload, share_of
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import Work
-from tautolog.core.steps import Steps
-from tautolog.core.store_calls import NotFound
-from tautolog.core.timers import Action
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.store_calls import NotFound
+from tautolog.core.runtime.timers import Action
+from tautolog.protocol.messages.alter_remote_log import AlterRemoteLogRequest
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 
 class Shared(NamedTuple):

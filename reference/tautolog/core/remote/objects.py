@@ -21,10 +21,10 @@ from struct import Struct
 from typing import Any, Final, NamedTuple
 
 from tautolog.core.log.aborted import Aborted
-from tautolog.core.messages._base import Buffer
-from tautolog.core.records.crc32c import crc32c
-from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote.segments import EpochStart, RemoteSegment
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.crc32c import crc32c
+from tautolog.protocol.records.errors import RecordsError
 
 VERSION: Final = 1
 

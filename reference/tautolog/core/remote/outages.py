@@ -14,9 +14,9 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from tautolog.core.problems import OwnProblem
-from tautolog.core.runtime import Runtime
-from tautolog.core.store_calls import (
+from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.store_calls import (
     Delete,
     Get,
     ListFolders,

@@ -13,9 +13,9 @@ from __future__ import annotations
 import json
 from typing import Final, NamedTuple
 
-from tautolog.core.node import METADATA_FOLDER
-from tautolog.core.ports import StorageError
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.node import METADATA_FOLDER
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.runtime import Runtime
 
 PATH: Final = f"{METADATA_FOLDER}/place"
 

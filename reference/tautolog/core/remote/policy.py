@@ -11,6 +11,7 @@ from itertools import islice, pairwise
 from operator import attrgetter
 from typing import Final
 
+from tautolog.common.steps import ENTRY, Steps, restarting
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
@@ -18,8 +19,7 @@ from tautolog.core.log.retention import count_expired, loading_candidates, newes
 from tautolog.core.log.segment import Segment
 from tautolog.core.remote.backpressure import Unsent
 from tautolog.core.remote.segments import RemoteLog
-from tautolog.core.slices import ENTRY, Work
-from tautolog.core.steps import Steps, restarting
+from tautolog.core.runtime.slices import Work
 
 _BASE_OFFSET: Final = attrgetter("base_offset")
 _WORTH_A_ROLL: Final = 1 << 18

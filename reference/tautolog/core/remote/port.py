@@ -1,4 +1,4 @@
-"""The object store, as the packages of the core use it. `tautolog.core.store_calls` has its guarantees.
+"""The object store, as the packages of the core use it. `tautolog.core.runtime.store_calls` has its guarantees.
 
 Each method calls its `then` exactly once, in a later step. A call fails if it has no answer `timeout_ms` after its turn; a transfer gets
 more time for its bytes. The server has already repeated a failed request a few times, so a caller waits before it tries again.
@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.remote.outages import Outages
-from tautolog.core.runtime import Runtime
-from tautolog.core.store_calls import (
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.store_calls import (
     MOST_KEYS,
     MOST_OBJECT_BYTES,
     URL,

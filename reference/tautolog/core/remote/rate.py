@@ -9,7 +9,7 @@ import math
 from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.runtime import Runtime
 
 LOOK_AGAIN_MS: Final = 500
 """The longest time until a waiting caller notices a change of the configs."""

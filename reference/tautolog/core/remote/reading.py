@@ -19,11 +19,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log import producers
 from tautolog.core.log.aborted import LAST_OFFSET, Aborted
-from tautolog.core.messages._base import Buffer
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
-from tautolog.core.records.batch import HEADER_SIZE, OVERHEAD, parse
-from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote import keys
 from tautolog.core.remote.cache import Cache, Entry, NotLoaded, Range
 from tautolog.core.remote.damage import RemoteDamage
@@ -31,7 +28,10 @@ from tautolog.core.remote.objects import Chunk, Index, decode_index
 from tautolog.core.remote.paces import Paces
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.segments import RemoteSegment
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import HEADER_SIZE, OVERHEAD, parse
+from tautolog.protocol.records.errors import RecordsError
 
 CHUNKS_AHEAD: Final = 8
 """With chunks of 1 MiB and a store that answers after 50 ms, one consumer gets 160 MB/s."""

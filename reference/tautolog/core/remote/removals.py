@@ -13,8 +13,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from tautolog.common.steps import Steps
 from tautolog.core.channel import ControllerChannel
-from tautolog.core.messages.alter_remote_log import AlterRemoteLogRequest
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import RemoteRemovalRecord
 from tautolog.core.remote import keys, restores
@@ -25,10 +25,10 @@ from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.slots import Slot, Slots
 from tautolog.core.remote.sweeps import listing
 from tautolog.core.remote.tasks import Task
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import Work
-from tautolog.core.steps import Steps
-from tautolog.core.store_calls import StoredObject
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.store_calls import StoredObject
+from tautolog.protocol.messages.alter_remote_log import AlterRemoteLogRequest
 
 QUIET_MS: Final = 24 * 60 * 60 * 1000
 LONGEST_PAUSE: Final = 120

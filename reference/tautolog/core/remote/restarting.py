@@ -22,26 +22,26 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from tautolog.common.steps import FILE, Steps
 from tautolog.core.log.aside import Reason
 from tautolog.core.log.producers import Producer, ProducerStates
 from tautolog.core.metadata import image
-from tautolog.core.node import Durable
 from tautolog.core.partition.cuts import cut_aside
 from tautolog.core.partition.partition import Partition
-from tautolog.core.ports import StorageError
-from tautolog.core.protections import Protection
-from tautolog.core.records.batch import assign, parse
-from tautolog.core.records.control import ControlType, EndMarker, build_end_marker
-from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote.cache import called_back, loading
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.segments import RemoteSegment
 from tautolog.core.remote.tasks import Task
-from tautolog.core.runtime import Runtime
-from tautolog.core.situations import Situation
-from tautolog.core.slices import FILE, Work
-from tautolog.core.steps import Steps
-from tautolog.core.store_calls import StoreFailure
+from tautolog.core.runtime.node import Durable
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.store_calls import StoreFailure
+from tautolog.protocol.records.batch import assign, parse
+from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker
+from tautolog.protocol.records.errors import RecordsError
 
 AGAIN_MS: Final = 500
 WARN_MS: Final = 60_000

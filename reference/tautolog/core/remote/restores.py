@@ -11,12 +11,11 @@ from collections.abc import Iterable
 from struct import Struct
 from typing import Final
 
+from tautolog.common.steps import RECORD, Steps
 from tautolog.core.metadata.records import RemoteLogRecord, decode, encode
-from tautolog.core.records.crc32c import crc32c
-from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote.segments import RemoteLog
-from tautolog.core.slices import RECORD
-from tautolog.core.steps import Steps
+from tautolog.protocol.records.crc32c import crc32c
+from tautolog.protocol.records.errors import RecordsError
 
 CONFIG: Final = "tautolog.restore"
 NOTE: Final = "restore.source"

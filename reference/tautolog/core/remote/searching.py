@@ -11,20 +11,20 @@ from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias
 
-from tautolog.core.errors import ErrorCode
+from tautolog.common.steps import ENTRY, RECORD, Steps
 from tautolog.core.log.lookup import TimestampOffset, search_batch
-from tautolog.core.messages._base import Buffer
 from tautolog.core.partition.partition import Partition
-from tautolog.core.records.batch import batches
-from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote.cache import Unreadable, loading
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.segments import RemoteSegment
 from tautolog.core.remote.tasks import Task
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import ENTRY, RECORD, Work
-from tautolog.core.steps import Steps
-from tautolog.core.timers import Timer
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.timers import Timer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import batches
+from tautolog.protocol.records.errors import RecordsError
 
 TIMEOUT: Final = "remote.list.offsets.request.timeout.ms"
 AT_ONCE: Final = 8

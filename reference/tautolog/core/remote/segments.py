@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 import attrs
 
 from tautolog.core.log.epochs import NO_EPOCH, NO_OFFSET
-from tautolog.core.records.fields import INT32, INT64, UUID, Layout, array
+from tautolog.protocol.records.fields import INT32, INT64, UUID, Layout, array
 
 _END_OFFSET: Final = attrgetter("end_offset")
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from tautolog.core.metadata.image import Image
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.topic_partition import TopicPartition
 
 CONFIG: Final = "tautolog.remote.bytes"
 

@@ -15,8 +15,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from tautolog.core.runtime import Runtime
-from tautolog.core.timers import Action, Timer
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Action, Timer
 
 SILENT_MS: Final = 2000
 STUCK_MS: Final = 10_000

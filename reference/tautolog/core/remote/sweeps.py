@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
+from tautolog.common.steps import RECORD, Steps
 from tautolog.core.metadata.image import Partition
 from tautolog.core.remote import keys
 from tautolog.core.remote.deletions import MOST_WAITING, Deletions
@@ -17,9 +18,8 @@ from tautolog.core.remote.keys import UploadName
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.segments import RemoteSegment
 from tautolog.core.remote.tasks import Task
-from tautolog.core.slices import RECORD, Work
-from tautolog.core.steps import Steps
-from tautolog.core.store_calls import Page, StoredObject
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.store_calls import Page, StoredObject
 
 
 def is_garbage(upload: UploadName, partition: Partition, *, marked: bool) -> bool:

@@ -8,9 +8,9 @@ remote and beyond the local retention of a replica, and the operator has asked f
 
 from __future__ import annotations
 
-from tautolog.core.errors import ErrorCode
 from tautolog.core.metadata.image import Topic
 from tautolog.core.partition.partition import Partition
+from tautolog.protocol.errors import ErrorCode
 
 
 def common_start(topic: Topic, partition: Partition, follower_start: int) -> int:

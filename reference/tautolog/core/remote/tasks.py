@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, TypeAlias, TypeVar
 
+from tautolog.common.steps import Steps
 from tautolog.core.remote.slots import Slot
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import Work
-from tautolog.core.steps import Steps
-from tautolog.core.store_calls import StoreFailure
-from tautolog.core.timers import Action
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.store_calls import StoreFailure
+from tautolog.core.runtime.timers import Action
 
 FIRST_BACKOFF_MS: Final = 100
 LONGEST_BACKOFF_MS: Final = 5000

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
+from tautolog.common.steps import FILE, RECORD
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
@@ -20,9 +21,6 @@ from tautolog.core.log.log import Log
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replicas import Replicas
-from tautolog.core.ports import StorageError
-from tautolog.core.problems import OwnProblem
-from tautolog.core.protections import Protection
 from tautolog.core.remote import policy
 from tautolog.core.remote.ages import Ages
 from tautolog.core.remote.backpressure import Backpressure
@@ -34,11 +32,14 @@ from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.removals import Removals
 from tautolog.core.remote.slots import Slots
 from tautolog.core.remote.uploads import WHOLE_SHARE, Copies
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import FILE, RECORD, Job, Work
-from tautolog.core.store_calls import URL
-from tautolog.core.timers import Timer
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Job, Work
+from tautolog.core.runtime.store_calls import URL
+from tautolog.core.runtime.timers import Timer
+from tautolog.protocol.topic_partition import TopicPartition
 
 INTERVAL: Final = "remote.log.manager.task.interval.ms"
 COPIES_AT_ONCE: Final = 2

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
+from tautolog.common.steps import Steps
 from tautolog.core.metadata import data_version, image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
@@ -32,9 +33,8 @@ from tautolog.core.remote.removals import LONGEST_PAUSE
 from tautolog.core.remote.segments import RemoteSegment
 from tautolog.core.remote.sweeps import Findings, Sweep
 from tautolog.core.remote.tasks import Task
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import Work
-from tautolog.core.steps import Steps
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
 
 PATIENCE_MS: Final = 15_000
 _END_SINCE: Final = 4

@@ -11,14 +11,10 @@ from functools import partial
 from io import BytesIO
 from typing import Final
 
+from tautolog.common.steps import RECORD, Steps, bytes_cost
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.log import Log
 from tautolog.core.log.producers import ProducerStates
-from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import batches
-from tautolog.core.records.crc32c import crc32c
-from tautolog.core.records.timestamps import mend
 from tautolog.core.remote import keys
 from tautolog.core.remote.backpressure import Backpressure
 from tautolog.core.remote.keys import UploadName
@@ -27,11 +23,15 @@ from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.rate import RateLimit
 from tautolog.core.remote.segments import EpochStart, RemoteSegment
 from tautolog.core.remote.tasks import Task
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import RECORD, Work
-from tautolog.core.steps import Steps, bytes_cost
-from tautolog.core.store_calls import StoreFailure
-from tautolog.core.timers import Action
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.store_calls import StoreFailure
+from tautolog.core.runtime.timers import Action
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import batches
+from tautolog.protocol.records.crc32c import crc32c
+from tautolog.protocol.records.timestamps import mend
 
 CHUNK_BYTES: Final = 1 << 20
 PART_BYTES: Final = 8 << 20

@@ -11,9 +11,16 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from typing import Final, NamedTuple, TypeAlias, TypeVar, cast
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.fetch import (
+from tautolog.common.steps import bytes_cost
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.results import failed
+from tautolog.core.runtime.node import Address, Durable, Failure, Outcome
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Action
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.fetch import (
     AbortedTransaction,
     EpochEndOffset,
     FetchableTopicResponse,
@@ -24,15 +31,8 @@ from tautolog.core.messages.fetch import (
     PartitionData,
     ReplicaState,
 )
-from tautolog.core.node import Address, Durable, Failure, Outcome
-from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.results import failed
-from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import Batch, batches, check, parse
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.runtime import Runtime
-from tautolog.core.steps import bytes_cost
-from tautolog.core.timers import Action
+from tautolog.protocol.records.batch import Batch, batches, check, parse
+from tautolog.protocol.records.errors import RecordsError
 
 REPLICA_ID: Final = -2
 CHANNEL: Final = "repair"

@@ -16,19 +16,19 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from tautolog.common.steps import SPAN, Steps, bytes_cost
 from tautolog.core.log.integrity import Damage
 from tautolog.core.log.log import Log
 from tautolog.core.log.rewriting import cleaned_batch
-from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import HEADER_SIZE, MAX_TIMESTAMP, Batch, parse
-from tautolog.core.records.codecs import Codec, packing, unpacked
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Span, spans
 from tautolog.core.repair.copies import Copy, NoCopy, Repairing, Source
 from tautolog.core.repair.replacing import Replacement
-from tautolog.core.runtime import Runtime
-from tautolog.core.steps import SPAN, Steps, bytes_cost
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import HEADER_SIZE, MAX_TIMESTAMP, Batch, parse
+from tautolog.protocol.records.codecs import Codec, packing, unpacked
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import Span, spans
 
 MOST_BYTES: Final = 128 << 20
 """The copies for one segment are held in memory."""

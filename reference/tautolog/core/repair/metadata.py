@@ -9,15 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from tautolog.common.steps import Steps, restarting
 from tautolog.core.log.survey import check_cost, surveying
-from tautolog.core.ports import StorageError
-from tautolog.core.problems import OwnProblem
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.snapshots import SnapshotId
-from tautolog.core.records.batch import batches, check
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.runtime import Runtime
-from tautolog.core.steps import Steps, restarting
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.records.batch import batches, check
+from tautolog.protocol.records.errors import RecordsError
 
 AGAIN_MS: Final = 1000
 ADVICE: Final = 'Check the disk. If this stays, give the node an empty directory, as in the guide "Replace a disk".'

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from tautolog.common.steps import FILE, bytes_cost
 from tautolog.core.log.integrity import Damage, Place
 from tautolog.core.log.log import Log
-from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import HEADER, HEADER_SIZE, Batch, check
 from tautolog.core.repair.copies import Copy, NoCopy, Repairing, Source
-from tautolog.core.slices import FILE
-from tautolog.core.steps import bytes_cost
+from tautolog.core.runtime.ports import StorageError
+from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch, check
 
 _LARGEST_SEGMENT = 2**31 - 1
 

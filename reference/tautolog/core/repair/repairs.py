@@ -17,20 +17,20 @@ from tautolog.core.log.compaction import WAIT, Stopped
 from tautolog.core.log.integrity import Damage, Watch
 from tautolog.core.log.segment import Segment
 from tautolog.core.log.survey import surveying
-from tautolog.core.messages.fetch import FetchRequest, FetchResponse
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import CONTROLLERS, Durable
 from tautolog.core.partition.partition import Partition
-from tautolog.core.ports import StorageError
-from tautolog.core.problems import OwnProblem
 from tautolog.core.repair import copies
 from tautolog.core.repair.copies import NoCopy, Repairing, Source
 from tautolog.core.repair.merging import Merge
 from tautolog.core.repair.overwriting import overwriting
 from tautolog.core.repair.replacing import Replacement
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import Work
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.node import CONTROLLERS, Durable
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.messages.fetch import FetchRequest, FetchResponse
+from tautolog.protocol.topic_partition import TopicPartition
 
 PAUSE_MS: Final = 250, 10_000
 """The first and the longest pause between two attempts for one log."""

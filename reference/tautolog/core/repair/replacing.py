@@ -11,14 +11,14 @@ from tautolog.core.log.integrity import Damage, Place
 from tautolog.core.log.log import Log
 from tautolog.core.log.segment import Segment
 from tautolog.core.log.survey import check_cost
-from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import HEADER_SIZE, NO_PRODUCER_ID, NO_SEQUENCE, Batch, assign, parse
-from tautolog.core.records.control import ControlType, EndMarker, build_end_marker
-from tautolog.core.records.record import seal
-from tautolog.core.records.timestamps import mend
 from tautolog.core.repair.copies import Repairing
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import HEADER_SIZE, NO_PRODUCER_ID, NO_SEQUENCE, Batch, assign, parse
+from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker
+from tautolog.protocol.records.record import seal
+from tautolog.protocol.records.timestamps import mend
 
 _PIECE: Final = 1 << 18
 

@@ -10,18 +10,18 @@ from collections import deque
 from contextlib import suppress
 from typing import Final
 
+from tautolog.common.steps import ENTRY, Steps
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.log import Log
 from tautolog.core.log.survey import surveying
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.replicas import Replicas
-from tautolog.core.ports import StorageError
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.repair.metadata import MetadataRepair
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import ENTRY, Work
-from tautolog.core.steps import Steps
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.topic_partition import TopicPartition
 
 RATE: Final = "log.scrub.bytes.per.second"
 INTERVAL: Final = "log.scrub.interval.ms"

@@ -15,7 +15,7 @@ import json
 import re
 from typing import Final
 
-from tautolog.core.node import Peer
+from tautolog.core.runtime.node import Peer
 
 AUDIT: Final = "audit"
 """The level of these lines."""

@@ -6,13 +6,13 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
 from tautolog.core.share.in_flight import Acknowledged, Answer
 from tautolog.core.share.leader import ShareLeader
 from tautolog.core.share.records import Key
 from tautolog.core.share.sessions import ShareSession
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.SHARE
 

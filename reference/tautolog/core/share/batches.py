@@ -12,7 +12,7 @@ from operator import attrgetter
 from struct import Struct
 from typing import Final, NamedTuple
 
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
 
 CHANGES = Part.SHARE
 

@@ -8,22 +8,23 @@ from __future__ import annotations
 
 from typing import Final
 
-from tautolog.core.backlog import Attempt, Backlog
+from tautolog.common.steps import RECORD
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
-from tautolog.core.journal import Journal, Replay, partition_of
+from tautolog.core.coordinator.backlog import Attempt, Backlog
+from tautolog.core.coordinator.journal import Journal, Replay, partition_of
+from tautolog.core.coordinator.partitioned import Partitioned, unlink
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.replicas import Replicas
-from tautolog.core.partitioned import Partitioned, unlink
-from tautolog.core.protections import Protection
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
 from tautolog.core.share.batches import FINISHED, NO_OFFSET, RecordState, Stored, name_of, overlay
 from tautolog.core.share.records import Key, decode_key, decode_state, encode_key, encode_state
-from tautolog.core.slices import RECORD, Work
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.errors import RecordsError
 
 CHANGES = Part.SHARE
 

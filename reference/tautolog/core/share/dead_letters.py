@@ -16,23 +16,23 @@ from tautolog.core.channel import BrokerChannel
 from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource, Value
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages._base import Buffer
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Answer, Outcome
 from tautolog.core.partition.partition import Partition
-from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import Batch, parse
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Record, batch_records, build
-from tautolog.core.reloading import Part
 from tautolog.core.remote.cache import NotLoaded
 from tautolog.core.remote.reading import RemoteReads
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.node import Answer, Outcome
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.share.in_flight import Undeliverable
 from tautolog.core.topic_creation import TopicCreation
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from tautolog.protocol.records.batch import Batch, parse
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import Record, batch_records, build
 
 CHANGES = Part.SHARE
 

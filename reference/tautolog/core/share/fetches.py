@@ -14,27 +14,27 @@ from typing import Final
 import attrs
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import share_acknowledge as acknowledging
-from tautolog.core.messages import share_fetch as fetching
-from tautolog.core.messages._base import Buffer
-from tautolog.core.messages.fetch import AbortedTransaction, FetchPartition, PartitionData
 from tautolog.core.metadata import features
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.node import MayUse, Peer, Request, Token
 from tautolog.core.partition.reads import read_partition
 from tautolog.core.partition.waiting import WaitingFetches, Watched
 from tautolog.core.quotas import CONSUMED, Quotas
-from tautolog.core.records.batch import batches
-from tautolog.core.reloading import Part
 from tautolog.core.remote.reading import RemoteReads
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.node import MayUse, Peer, Request, Token
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.share import in_flight
 from tautolog.core.share.acknowledgements import Result, Results, acknowledge
 from tautolog.core.share.leader import ShareLeader, SharePartition
 from tautolog.core.share.records import Key
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH, ShareSession, ShareSessions
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import share_acknowledge as acknowledging
+from tautolog.protocol.messages import share_fetch as fetching
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.fetch import AbortedTransaction, FetchPartition, PartitionData
+from tautolog.protocol.records.batch import batches
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.SHARE
 

@@ -26,10 +26,10 @@ from itertools import takewhile
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.protections import Protection
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
 from tautolog.core.share.batches import FINISHED, Batch, RecordState, Stored
+from tautolog.protocol.errors import ErrorCode
 
 CHANGES = Part.SHARE
 

@@ -15,26 +15,26 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, TypeAlias
 
-from tautolog.core.backlog import RETRY_MS
 from tautolog.core.channel import BrokerChannel
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource, Value
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.backlog import RETRY_MS
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition, WaitingConsumer
 from tautolog.core.partition.replicas import Replicas
-from tautolog.core.ports import StorageError
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.reloading import Part
 from tautolog.core.remote import searching
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Timer
 from tautolog.core.share.batches import NO_OFFSET, Batch, Stored, overlay
 from tautolog.core.share.dead_letters import DeadLetters
 from tautolog.core.share.in_flight import Acknowledged, Answer, Changes, InFlight, Limits
 from tautolog.core.share.records import Key
 from tautolog.core.share.states import States
-from tautolog.core.timers import Timer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.errors import RecordsError
 
 CHANGES = Part.SHARE
 

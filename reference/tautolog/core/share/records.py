@@ -9,12 +9,12 @@ from collections.abc import Sequence
 from struct import Struct
 from typing import Final, NamedTuple
 
-from tautolog.core.messages._base import Buffer
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.fields import INT8, INT16, INT32, INT64, Kind, Layout, array
-from tautolog.core.records.varint import write_unsigned
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
 from tautolog.core.share.batches import Batch, Stored, encode_batches
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.fields import INT8, INT16, INT32, INT64, Kind, Layout, array
+from tautolog.protocol.records.varint import write_unsigned
 
 CHANGES = Part.SHARE
 

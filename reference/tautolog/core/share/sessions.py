@@ -10,10 +10,10 @@ from typing import Final
 
 import attrs
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.partitioned import unlink
-from tautolog.core.reloading import Part
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.coordinator.partitioned import unlink
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.SHARE
 

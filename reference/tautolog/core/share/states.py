@@ -11,19 +11,19 @@ from typing import Any, Final, TypeAlias
 
 from tautolog.core.channel import BrokerChannel
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
-from tautolog.core.journal import coordinator_of
-from tautolog.core.messages import api_keys
-from tautolog.core.messages import read_share_group_state as reading
-from tautolog.core.messages import write_share_group_state as writing
-from tautolog.core.messages._base import Message
+from tautolog.core.coordinator.journal import coordinator_of
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Answer, Outcome
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.node import Answer, Outcome
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.share.batches import Batch, Stored, name_of
 from tautolog.core.share.records import Key
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages import read_share_group_state as reading
+from tautolog.protocol.messages import write_share_group_state as writing
+from tautolog.protocol.messages._base import Message
 
 CHANGES = Part.SHARE
 

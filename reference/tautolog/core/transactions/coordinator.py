@@ -19,29 +19,30 @@ from typing import Final, NamedTuple, TypeAlias
 
 import attrs
 
-from tautolog.core.backlog import RETRY_MS
+from tautolog.common.steps import ENTRY, RECORD
 from tautolog.core.channel import BrokerChannel
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
-from tautolog.core.journal import Journal, Replay, partition_of
+from tautolog.core.coordinator.backlog import RETRY_MS
+from tautolog.core.coordinator.journal import Journal, Replay, partition_of
+from tautolog.core.coordinator.partitioned import Partitioned
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.node import Durable
 from tautolog.core.partition.replicas import Replicas
-from tautolog.core.partitioned import Partitioned
 from tautolog.core.producer_ids import ProducerIds
-from tautolog.core.protections import Protection
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.situations import Situation
-from tautolog.core.slices import ENTRY, RECORD, Job, Work
-from tautolog.core.timers import Timer
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.node import Durable
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.slices import Job, Work
+from tautolog.core.runtime.timers import Timer
 from tautolog.core.transactions.early_begins import EarlyBegins
 from tautolog.core.transactions.markers import Markers
 from tautolog.core.transactions.records import read_key, read_transaction, transaction_key, transaction_value
 from tautolog.core.transactions.transaction import COMMITTED, DECIDED, LAST_EPOCH, NO_EPOCH, NO_ID, State, Transaction
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.topic_partition import TopicPartition
 
 CHANGES = Part.TRANSACTIONS
 

@@ -9,7 +9,7 @@ This is only in memory: a new coordinator refuses the abort, as Apache Kafka alw
 
 from __future__ import annotations
 
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
 
 CHANGES = Part.TRANSACTIONS
 

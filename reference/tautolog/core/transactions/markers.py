@@ -13,22 +13,22 @@ from typing import Final, cast
 import attrs
 
 from tautolog.core.channel import BrokerChannel
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.write_txn_markers import (
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.runtime.node import Answer, Outcome
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Action
+from tautolog.core.transactions.transaction import State, Transaction
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.write_txn_markers import (
     WritableTxnMarker,
     WritableTxnMarkerTopic,
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
-from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Answer, Outcome
-from tautolog.core.protections import Protection
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.timers import Action
-from tautolog.core.topic_partition import TopicPartition
-from tautolog.core.transactions.transaction import State, Transaction
+from tautolog.protocol.topic_partition import TopicPartition
 
 CHANGES = Part.TRANSACTIONS
 

@@ -10,12 +10,12 @@ from operator import itemgetter
 from struct import Struct
 from typing import Final, NamedTuple
 
-from tautolog.core.messages._base import Buffer
 from tautolog.core.metadata.names import MAX_LENGTH
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.fields import INT8, INT16, INT32, INT32S, INT64, STRING, Layout, array
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
 from tautolog.core.transactions.transaction import State, Transaction
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.fields import INT8, INT16, INT32, INT32S, INT64, STRING, Layout, array
 
 CHANGES = Part.TRANSACTIONS
 

@@ -16,8 +16,8 @@ from typing import Final
 
 import attrs
 
-from tautolog.core.reloading import Part
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.topic_partition import TopicPartition
 
 CHANGES = Part.TRANSACTIONS
 

@@ -16,23 +16,23 @@ from typing import Final, TypeAlias, cast
 import attrs
 
 from tautolog.core.channel import BrokerChannel
-from tautolog.core.errors import ErrorCode
-from tautolog.core.journal import coordinator_of
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.add_partitions_to_txn import (
+from tautolog.core.coordinator.journal import coordinator_of
+from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.replicas import Replicas
+from tautolog.core.runtime.node import Answer, Outcome
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Action
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
     AddPartitionsToTxnTopic,
     AddPartitionsToTxnTransaction,
 )
-from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
-from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Answer, Outcome
-from tautolog.core.partition.replicas import Replicas
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.timers import Action
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.topic_partition import TopicPartition
 
 CHANGES = Part.TRANSACTIONS
 

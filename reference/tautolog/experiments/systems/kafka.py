@@ -18,18 +18,18 @@ from pathlib import Path
 from typing import Any, Final
 
 import tautolog
-from tautolog.core.messages import api_keys
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.records.record import build
 from tautolog.experiments.systems.client import TIMEOUT_S, Client
 from tautolog.experiments.systems.system import System
 from tautolog.local.ports import free_port
 from tautolog.local.served import Served
-from tautolog.wire.codec import decode_response, encode_request
+from tautolog.protocol.codec import decode_response, encode_request
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 
 VERSION: Final = "4.4.0"
 CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "apache-kafka" / f"{VERSION}-log4j"

@@ -10,8 +10,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from tautolog.common.extras import how_to_install
 from tautolog.experiments.systems.system import System
-from tautolog.extras import how_to_install
 from tautolog.local.ports import free_port
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from tautolog.net.security.settings import (
     jaas_options,
     read_file,
 )
-from tautolog.wire import sasl
+from tautolog.protocol import sasl
 
 MECHANISMS: Final = (PLAIN, "SCRAM-SHA-256", "SCRAM-SHA-512", OAUTHBEARER)
 TOKEN_URL: Final = "sasl.oauthbearer.token.endpoint.url"  # noqa: S105  # the name of a config

@@ -15,16 +15,16 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.core.messages._base import Buffer
-from tautolog.core.node import ANONYMOUS
+from tautolog.core.runtime.node import ANONYMOUS
 from tautolog.core.security import audit
-from tautolog.core.security.scram import LoginError
-from tautolog.net.connection import Connection, State, joined
-from tautolog.net.listener import Listener
 from tautolog.net.security.mechanisms import unexpected
 from tautolog.net.security.names import distinguished_name
 from tautolog.net.security.policy import Policy
 from tautolog.net.security.tls import explain
+from tautolog.net.server.connection import Connection, State, joined
+from tautolog.net.server.listener import Listener
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.scram import LoginError
 
 LOGIN_FRAME_BYTES: Final = 64 * 1024
 LOGIN_MS: Final = 30_000

@@ -21,9 +21,18 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
 from typing import Any, Final
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Buffer, Message
-from tautolog.core.messages.api_keys import (
+from tautolog.core.runtime.ports import Instant
+from tautolog.net.security.connections import CheckedConnection, SecureConnection
+from tautolog.net.security.mechanisms import INVALID_TOKEN, Exchange, Step, Success, TokenError, advance
+from tautolog.net.security.policy import Policy
+from tautolog.net.server.answers import OpenRequest
+from tautolog.net.server.connection import Connection, State
+from tautolog.net.server.listener import Listener
+from tautolog.protocol.codec import decode_request
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.frames import SIZE_BYTES
+from tautolog.protocol.messages._base import Buffer, Message
+from tautolog.protocol.messages.api_keys import (
     API_VERSIONS,
     FETCH,
     JOIN_GROUP,
@@ -32,18 +41,9 @@ from tautolog.core.messages.api_keys import (
     SHARE_FETCH,
     SYNC_GROUP,
 )
-from tautolog.core.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
-from tautolog.core.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
-from tautolog.core.ports import Instant
-from tautolog.core.security.scram import LoginError
-from tautolog.net.answers import OpenRequest
-from tautolog.net.connection import Connection, State
-from tautolog.net.listener import Listener
-from tautolog.net.security.connections import CheckedConnection, SecureConnection
-from tautolog.net.security.mechanisms import INVALID_TOKEN, Exchange, Step, Success, TokenError, advance
-from tautolog.net.security.policy import Policy
-from tautolog.wire.codec import decode_request
-from tautolog.wire.frames import SIZE_BYTES
+from tautolog.protocol.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
+from tautolog.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
+from tautolog.protocol.scram import LoginError
 
 MOST_API_VERSIONS: Final = 4
 """A client repeats ApiVersions if the broker does not know its version."""

@@ -12,9 +12,8 @@ import secrets
 from collections.abc import Callable, Generator, Mapping
 from typing import Final, NamedTuple, TypeAlias
 
-from tautolog.core.metadata.records import UserScramCredentialRecord
-from tautolog.core.security import scram
-from tautolog.core.security.scram import LoginError
+from tautolog.protocol import scram
+from tautolog.protocol.scram import LoginError, UserScramCredentialRecord
 
 Users: TypeAlias = Callable[[], Mapping[str, Mapping[int, UserScramCredentialRecord]]]
 """Returns the present users, with their credentials by mechanism."""

@@ -6,8 +6,8 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from tautolog.core.security.scram import LoginError
 from tautolog.net.security.settings import SettingsError
+from tautolog.protocol.scram import LoginError
 
 _SHORT: Final = {
     "commonName": "CN",

@@ -14,19 +14,19 @@ from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from tautolog.common.extras import how_to_install
 from tautolog.core.configs import support
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Source, base_name
-from tautolog.core.node import CONTROLLERS
-from tautolog.core.security import scram
-from tautolog.extras import how_to_install
-from tautolog.net.node import Say
+from tautolog.core.runtime.node import CONTROLLERS
 from tautolog.net.security import renewal, tls
 from tautolog.net.security.client import MECHANISMS, ClientSecurity
 from tautolog.net.security.mechanisms import Mechanism, Users, with_plain, with_scram, with_token
 from tautolog.net.security.names import MappingRules
 from tautolog.net.security.renewal import Views
 from tautolog.net.security.settings import OAUTHBEARER, PLAIN, SecurityProtocol, Settings, SettingsError, jaas_options
+from tautolog.net.server.node import Say
+from tautolog.protocol import scram
 
 if TYPE_CHECKING:
     from tautolog.net.security.tokens import Tokens

@@ -8,7 +8,7 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Final, TypeAlias
 
-from tautolog import values
+from tautolog.common import values
 from tautolog_files import UnreadableError, read_text
 
 Settings: TypeAlias = Mapping[str, str]

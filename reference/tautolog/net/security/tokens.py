@@ -15,10 +15,10 @@ from typing import Any, Final
 
 import jwt
 
-from tautolog.core.security.scram import LoginError
-from tautolog.net.node import Say
 from tautolog.net.security.client import read_url
 from tautolog.net.security.settings import Settings, SettingsError
+from tautolog.net.server.node import Say
+from tautolog.protocol.scram import LoginError
 
 URL: Final = "sasl.oauthbearer.jwks.endpoint.url"
 

@@ -25,7 +25,7 @@ import obstore
 from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
 from obstore.store import ObjectStore, from_url
 
-from tautolog.core.store_calls import (
+from tautolog.core.runtime.store_calls import (
     MOST_KEYS,
     Delete,
     Get,

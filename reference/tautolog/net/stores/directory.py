@@ -24,7 +24,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from tautolog.core.store_calls import (
+from tautolog.core.runtime.store_calls import (
     MOST_KEYS,
     Delete,
     Get,
@@ -40,7 +40,7 @@ from tautolog.core.store_calls import (
     Swapped,
     is_key,
 )
-from tautolog.net.directory import sync_folder
+from tautolog.net.disk.directory import sync_folder
 from tautolog.net.stores.store import StoreError
 
 UPLOADS: Final = ".uploads"

@@ -14,7 +14,7 @@ from typing import Final
 
 import attrs
 
-from tautolog.core.store_calls import Get, Put, StoreRequest
+from tautolog.core.runtime.store_calls import Get, Put, StoreRequest
 
 SLOW_BYTES_PER_S: Final = 100_000
 SLOWEST_BYTES_PER_S: Final = 1000

@@ -10,9 +10,18 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tautolog.core.store_calls import URL, Delete, Get, ListObjects, Put, StoreFailure, StoreOutcome, StoreRequest
-from tautolog.extras import how_to_install
-from tautolog.net.directory import MARKER, REMOTE, VERSION, Refused
+from tautolog.common.extras import how_to_install
+from tautolog.core.runtime.store_calls import (
+    URL,
+    Delete,
+    Get,
+    ListObjects,
+    Put,
+    StoreFailure,
+    StoreOutcome,
+    StoreRequest,
+)
+from tautolog.net.disk.directory import MARKER, REMOTE, VERSION, Refused
 from tautolog.net.stores.directory import UPLOADS, DirectoryStore
 from tautolog.net.stores.store import Store, StoreError
 
@@ -91,7 +100,7 @@ async def _try_requests(store: Store, key: str) -> None:
 
 
 class StoreBackend:
-    """A real store for `tautolog.net.store_calls`."""
+    """A real store for `tautolog.net.server.store_calls`."""
 
     def __init__(self, store: Store) -> None:
         self._store = store

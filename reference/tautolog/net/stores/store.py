@@ -6,7 +6,7 @@ import os
 import re
 from typing import Final, Protocol
 
-from tautolog.core.store_calls import StoreOutcome, StoreRequest, is_key
+from tautolog.core.runtime.store_calls import StoreOutcome, StoreRequest, is_key
 
 SCHEMES: Final = ("s3", "gs", "az")
 _FORMS: Final = "write s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or the path of a directory"
@@ -29,7 +29,7 @@ class StoreError(Exception):
 
 
 class Store(Protocol):
-    """A store with the guarantees of `tautolog.core.store_calls`."""
+    """A store with the guarantees of `tautolog.core.runtime.store_calls`."""
 
     async def execute(self, request: StoreRequest) -> StoreOutcome:
         """Carry out a request without blocking the loop. Raises `StoreError`. It has no timeout, but can be cancelled."""

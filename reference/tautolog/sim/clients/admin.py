@@ -10,14 +10,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.alter_partition_reassignments import (
+from tautolog.core.runtime.ports import Chance, Instant
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
     ReassignableTopic,
 )
-from tautolog.core.messages.api_keys import (
+from tautolog.protocol.messages.api_keys import (
     ALTER_PARTITION_REASSIGNMENTS,
     CREATE_PARTITIONS,
     CREATE_TOPICS,
@@ -25,22 +26,21 @@ from tautolog.core.messages.api_keys import (
     DELETE_TOPICS,
     INCREMENTAL_ALTER_CONFIGS,
 )
-from tautolog.core.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
-from tautolog.core.messages.create_topics import (
+from tautolog.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
+from tautolog.protocol.messages.create_topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
     CreatableTopicConfig,
     CreateTopicsRequest,
 )
-from tautolog.core.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
-from tautolog.core.messages.incremental_alter_configs import (
+from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+from tautolog.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
-from tautolog.core.ports import Chance, Instant
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.link import Build, Destination, Failure, Outcome
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, TypeAlias
 
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.protocol import Subscription
 
 Members: TypeAlias = Mapping[str, Subscription]

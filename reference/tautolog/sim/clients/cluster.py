@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import ClassVar, Final
 
-from tautolog.core.messages._base import ZERO_UUID, Message
-from tautolog.core.messages.api_keys import METADATA
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from tautolog.core.ports import Chance
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.ports import Chance
+from tautolog.protocol.messages._base import ZERO_UUID, Message
+from tautolog.protocol.messages.api_keys import METADATA
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.link import ClientNode, Destination, Outcome
 
 MAX_AGE_MS: Final = 300_000

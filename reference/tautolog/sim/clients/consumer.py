@@ -14,9 +14,9 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.ports import Chance, Instant
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.ports import Chance, Instant
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.consumer_membership import ConsumerMembership, Wishes
 from tautolog.sim.clients.fetching import Consumed, Fetcher, Position

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Buffer, Message
-from tautolog.core.messages.api_keys import FETCH
-from tautolog.core.messages.fetch import (
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Buffer, Message
+from tautolog.protocol.messages.api_keys import FETCH
+from tautolog.protocol.messages.fetch import (
     AbortedTransaction,
     FetchPartition,
     FetchRequest,
@@ -22,10 +22,10 @@ from tautolog.core.messages.fetch import (
     ForgottenTopic,
     PartitionData,
 )
-from tautolog.core.records.batch import batches, check
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Headers, batch_records
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.records.batch import batches, check
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import Headers, batch_records
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.link import Destination, Outcome
 

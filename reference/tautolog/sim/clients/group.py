@@ -15,17 +15,17 @@ from collections.abc import Callable, Sequence
 from enum import StrEnum
 from typing import Final, Protocol
 
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.subscription import read_assignment, write_assignment
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.api_keys import FIND_COORDINATOR, HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, SYNC_GROUP
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from tautolog.core.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
-from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
-from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
-from tautolog.core.timers import Timer
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.core.runtime.timers import Timer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.api_keys import FIND_COORDINATOR, HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, SYNC_GROUP
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
+from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.assignors import ASSIGNORS, COOPERATIVE
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.link import Destination, Outcome

@@ -11,14 +11,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, TypeAlias, cast
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.api_keys import API_VERSIONS
-from tautolog.core.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
-from tautolog.core.node import Reply, Request, Send
-from tautolog.core.ports import Chance, Instant
-from tautolog.core.timers import Timer, Timers
+from tautolog.core.runtime.node import Reply, Request, Send
+from tautolog.core.runtime.ports import Chance, Instant
+from tautolog.core.runtime.timers import Timer, Timers
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.api_keys import API_VERSIONS
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tautolog.sim.clients.logins import Login
 
 WAIT_FOR_MEMBERS: Final = (api_keys.JOIN_GROUP, api_keys.SYNC_GROUP)

@@ -5,8 +5,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import NamedTuple
 
-from tautolog.core.security import scram
-from tautolog.wire import sasl
+from tautolog.protocol import sasl, scram
 
 
 class Login(NamedTuple):

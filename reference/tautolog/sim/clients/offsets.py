@@ -8,29 +8,29 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import ZERO_UUID, Message
-from tautolog.core.messages.api_keys import LIST_OFFSETS, OFFSET_COMMIT, OFFSET_FETCH
-from tautolog.core.messages.list_offsets import (
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import ZERO_UUID, Message
+from tautolog.protocol.messages.api_keys import LIST_OFFSETS, OFFSET_COMMIT, OFFSET_FETCH
+from tautolog.protocol.messages.list_offsets import (
     ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from tautolog.core.messages.offset_commit import (
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
     OffsetCommitResponse,
 )
-from tautolog.core.messages.offset_fetch import (
+from tautolog.protocol.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
     OffsetFetchRequestTopic,
     OffsetFetchRequestTopics,
     OffsetFetchResponse,
 )
-from tautolog.core.topic_partition import TopicPartition, by_topic_name
+from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.link import Destination, Failure, Outcome
 

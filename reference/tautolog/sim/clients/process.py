@@ -11,16 +11,17 @@ from collections.abc import Callable
 from itertools import zip_longest
 from typing import Any, Final, cast
 
-from tautolog.core.errors import ErrorCode, InvariantBroken
-from tautolog.core.messages.api_keys import API_VERSIONS, PRODUCE
-from tautolog.core.node import Reply, Request, Send
-from tautolog.core.security.scram import LoginError
+from tautolog.core.errors import InvariantBroken
+from tautolog.core.runtime.node import Reply, Request, Send
+from tautolog.protocol.codec import decode_response, encode_request
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.api_keys import API_VERSIONS, PRODUCE
+from tautolog.protocol.sasl import Requests
+from tautolog.protocol.scram import LoginError
 from tautolog.sim.clients.link import Destination, Hangup, Lost
 from tautolog.sim.clients.logins import Login
 from tautolog.sim.machine import Machine
 from tautolog.sim.process import NodeFailed, Process, State
-from tautolog.wire.codec import decode_response, encode_request
-from tautolog.wire.sasl import Requests
 
 LOGIN_REFUSED: Final = "login refused"
 

@@ -14,22 +14,22 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.api_keys import INIT_PRODUCER_ID, PRODUCE
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
-from tautolog.core.messages.produce import (
+from tautolog.core.runtime.ports import Chance, Instant
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.api_keys import INIT_PRODUCER_ID, PRODUCE
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
+from tautolog.protocol.messages.produce import (
     PartitionProduceData,
     PartitionProduceResponse,
     ProduceRequest,
     ProduceResponse,
     TopicProduceData,
 )
-from tautolog.core.ports import Chance, Instant
-from tautolog.core.records.batch import parse
-from tautolog.core.records.codecs import Codec, packed
-from tautolog.core.records.record import Record, build
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.codecs import Codec, packed
+from tautolog.protocol.records.record import Record, build
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.batches import Batch, Delivery, Header, Lane, Pending, murmur2
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.link import Destination, Failure, Outcome

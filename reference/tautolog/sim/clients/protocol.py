@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from tautolog.core.groups.classic.subscription import NO_USER_DATA, pack_partitions, read_partitions
 from tautolog.core.groups.reader import Reader
 from tautolog.core.groups.records import pack_string
-from tautolog.core.messages._base import Buffer
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.topic_partition import TopicPartition
 
 VERSION: Final = 3
 """The version in which these clients write subscriptions and assignments."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from tautolog.core.ports import Chance, Instant
+from tautolog.core.runtime.ports import Chance, Instant
 from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.consumer_membership import ConsumerMembership
 from tautolog.sim.clients.fetching import Consumed

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
-from tautolog.core.messages import api_keys
-from tautolog.core.messages._base import Message
-from tautolog.core.ports import Chance
+from tautolog.core.runtime.ports import Chance
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import Message
 from tautolog.sim.clients.link import ClientNode, Destination, Outcome
 
 

@@ -12,16 +12,16 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import attrs
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import share_acknowledge as acknowledging
-from tautolog.core.messages import share_fetch as fetching
-from tautolog.core.messages.api_keys import FIND_COORDINATOR, SHARE_ACKNOWLEDGE, SHARE_FETCH, SHARE_GROUP_HEARTBEAT
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
-from tautolog.core.ports import Chance, Instant
-from tautolog.core.records.batch import batches, check
+from tautolog.core.runtime.ports import Chance, Instant
 from tautolog.core.share.in_flight import Answer
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import share_acknowledge as acknowledging
+from tautolog.protocol.messages import share_fetch as fetching
+from tautolog.protocol.messages.api_keys import FIND_COORDINATOR, SHARE_ACKNOWLEDGE, SHARE_FETCH, SHARE_GROUP_HEARTBEAT
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
+from tautolog.protocol.records.batch import batches, check
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.fetching import Consumed, unpack
 from tautolog.sim.clients.link import Destination, Failure, Outcome

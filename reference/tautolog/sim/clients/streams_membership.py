@@ -10,16 +10,16 @@ from collections.abc import Iterable
 from functools import cached_property
 from typing import Any
 
-from tautolog.core.messages import api_keys
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.streams_group_heartbeat import (
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.streams_group_heartbeat import (
     StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatRequestTaskIds,
     Subtopology,
     TopicInfo,
     Topology,
 )
-from tautolog.core.topic_partition import TopicPartition, by_topic_name
+from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
 from tautolog.sim.clients.consumer_membership import ConsumerMembership
 
 

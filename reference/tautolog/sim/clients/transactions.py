@@ -17,15 +17,16 @@ from typing import Any, ClassVar, Final, NamedTuple, TypeAlias
 
 import attrs
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
-from tautolog.core.messages.add_partitions_to_txn import (
+from tautolog.core.runtime.ports import Chance, Instant
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
+from tautolog.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
     AddPartitionsToTxnTopic,
 )
-from tautolog.core.messages.api_keys import (
+from tautolog.protocol.messages.api_keys import (
     ADD_OFFSETS_TO_TXN,
     ADD_PARTITIONS_TO_TXN,
     END_TXN,
@@ -33,17 +34,16 @@ from tautolog.core.messages.api_keys import (
     INIT_PRODUCER_ID,
     TXN_OFFSET_COMMIT,
 )
-from tautolog.core.messages.end_txn import EndTxnRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.txn_offset_commit import (
+from tautolog.protocol.messages.end_txn import EndTxnRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequest,
     TxnOffsetCommitRequestPartition,
     TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
 )
-from tautolog.core.ports import Chance, Instant
-from tautolog.core.topic_partition import TopicPartition, by_topic_name
+from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
 from tautolog.sim.clients.batches import Batch, Lane
 from tautolog.sim.clients.link import Destination, Failure, Outcome
 from tautolog.sim.clients.producer import Producer

@@ -21,7 +21,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, Final, NoReturn
 
-from tautolog.extras import how_to_install
+from tautolog.common.extras import how_to_install
 from tautolog.sim.loop import SimLoop
 from tautolog.sim.programs.pinning import replace_everywhere, running_loop
 from tautolog.sim.world import World

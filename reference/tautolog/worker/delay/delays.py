@@ -12,18 +12,18 @@ from aiokafka import AIOKafkaProducer, TopicPartition
 from aiokafka.errors import KafkaError
 
 from tautolog.history.operations import Operations
-from tautolog.worker import kafka
-from tautolog.worker.assigned import Assigned
-from tautolog.worker.cluster import Cluster
-from tautolog.worker.counters import Counters
+from tautolog.worker.connections import kafka
+from tautolog.worker.connections.cluster import Cluster
 from tautolog.worker.delay import envelope, topics
 from tautolog.worker.delay.intake import Intake
 from tautolog.worker.delay.mover import Mover
 from tautolog.worker.errors import CutOff, WorkerError, first_of
-from tautolog.worker.fencing import Fencing
+from tautolog.worker.group.assigned import Assigned
+from tautolog.worker.group.fencing import Fencing
+from tautolog.worker.handling.steps import Proceed
 from tautolog.worker.message import Message
+from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.options import Options
-from tautolog.worker.steps import Proceed
 
 OWN_SETTINGS = {"auto_offset_reset": "earliest", "client_rack": None, "fetch_min_bytes": 1}
 BATCH_BYTES = 2**18

@@ -14,18 +14,19 @@ from collections.abc import Callable, Sequence
 from aiokafka import AIOKafkaProducer, TopicPartition
 
 from tautolog.history.operations import Operations
-from tautolog.worker import kafka, times
-from tautolog.worker.assigned import Assigned
-from tautolog.worker.cluster import Cluster
-from tautolog.worker.dead_letters import is_for_another_group
+from tautolog.worker.connections import kafka
+from tautolog.worker.connections.cluster import Cluster
+from tautolog.worker.connections.refusals import DENIED, describe
 from tautolog.worker.delay import envelope
 from tautolog.worker.delay.schedule import next_wait
 from tautolog.worker.delay.topics import SIZE, Names
 from tautolog.worker.delay.writing import write
 from tautolog.worker.errors import WorkerError
+from tautolog.worker.group.assigned import Assigned
+from tautolog.worker.handling import times
+from tautolog.worker.handling.dead_letters import is_for_another_group
 from tautolog.worker.message import Message, Record
-from tautolog.worker.refusals import DENIED, describe
-from tautolog.worker.transactions import FAILED, TRANSACTION_SECONDS
+from tautolog.worker.sending.transactions import FAILED, TRANSACTION_SECONDS
 
 BATCH_OVERHEAD_BYTES = 512
 """More than a batch with one record needs beside the key and the value."""

@@ -16,11 +16,11 @@ from typing import NamedTuple
 
 from aiokafka import TopicPartition
 
-from tautolog.worker.backlog import Backlog
-from tautolog.worker.cluster import Cluster, Topic
+from tautolog.worker.connections.cluster import Cluster, Topic
 from tautolog.worker.delay import envelope
-from tautolog.worker.fetching import Fetcher, Source
 from tautolog.worker.message import Message
+from tautolog.worker.reading.backlog import Backlog
+from tautolog.worker.reading.fetching import Fetcher, Source
 from tautolog.worker.store import Known
 
 log = logging.getLogger("tautolog.worker")

@@ -20,9 +20,9 @@ from aiokafka.errors import KafkaError
 
 from tautolog.client.protocol import EARLIEST
 from tautolog.client.watchdog import Watchdog
-from tautolog.worker import kafka, times
-from tautolog.worker.cluster import Cluster, Topic
-from tautolog.worker.counters import Counters
+from tautolog.worker.connections import kafka
+from tautolog.worker.connections.cluster import Cluster, Topic
+from tautolog.worker.connections.refusals import DENIED, AnswerError, describe
 from tautolog.worker.delay import envelope, topics
 from tautolog.worker.delay.levels import (
     FETCH_BYTES,
@@ -37,10 +37,11 @@ from tautolog.worker.delay.levels import (
 from tautolog.worker.delay.schedule import LEVELS, POSITIONS, TICK_MS, is_due, kept_ticks, next_wait
 from tautolog.worker.delay.writing import Records, write
 from tautolog.worker.errors import CutOff, WorkerError, first_of
-from tautolog.worker.fetching import Fetcher, Reactions
+from tautolog.worker.handling import times
 from tautolog.worker.message import Message
-from tautolog.worker.refusals import DENIED, AnswerError, describe
-from tautolog.worker.transactions import FAILED, TRANSACTION_SECONDS
+from tautolog.worker.monitoring.counters import Counters
+from tautolog.worker.reading.fetching import Fetcher, Reactions
+from tautolog.worker.sending.transactions import FAILED, TRANSACTION_SECONDS
 
 MOST_MESSAGES, MOST_BYTES = 10_000, 8 * 2**20
 """The size of one transaction."""

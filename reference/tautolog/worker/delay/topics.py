@@ -16,16 +16,16 @@ from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError
 
 from tautolog.client.protocol import Api
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.worker import kafka
-from tautolog.worker.cluster import ASK_SECONDS, Cluster
-from tautolog.worker.creation import Wanted, provide
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.worker.connections import kafka
+from tautolog.worker.connections.cluster import ASK_SECONDS, Cluster
+from tautolog.worker.connections.creation import Wanted, provide
+from tautolog.worker.connections.refusals import AnswerError, topic_error
 from tautolog.worker.delay.schedule import LEVELS
 from tautolog.worker.errors import UsageError
-from tautolog.worker.refusals import AnswerError, topic_error
 
 DESCRIBE_CONFIGS = Api(api_keys.DESCRIBE_CONFIGS, 1, 4)
 DELETE_RECORDS = Api(api_keys.DELETE_RECORDS, 0, 2)

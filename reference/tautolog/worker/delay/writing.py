@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from aiokafka import AIOKafkaProducer, TopicPartition
 
-from tautolog.worker.refusals import AnswerError
+from tautolog.worker.connections.refusals import AnswerError
 
 Records = Sequence[tuple[bytes | None, bytes | None]]
 """Keys and values."""

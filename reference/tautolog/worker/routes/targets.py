@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from tautolog.worker.cluster import Cluster
+from tautolog.worker.connections.cluster import Cluster
 from tautolog.worker.delay.topics import DEFAULT_BYTES, SIZE, configs_of
 from tautolog.worker.subscription import Subscription
 

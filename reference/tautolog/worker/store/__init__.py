@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from tautolog import values
+from tautolog.common import values
 from tautolog.worker.store.base import (
     DeadLetter,
     Form,

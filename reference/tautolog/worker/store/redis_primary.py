@@ -19,7 +19,7 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 from redis.crc import key_slot
 
-from tautolog.worker.connection import Address
+from tautolog.worker.connections.connection import Address
 from tautolog.worker.store.base import StoreError, StoreUnavailable, without_login
 from tautolog.worker.store.redis_errors import BROKEN, PASSING, code_of, described
 

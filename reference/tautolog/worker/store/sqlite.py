@@ -19,6 +19,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mappi
 from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
+from tautolog.worker.handling.threads import HandlerThreads
 from tautolog.worker.store.base import (
     KEEP_IDS_SECONDS,
     REVOKED,
@@ -39,7 +40,6 @@ from tautolog.worker.store.connection import MARKS, ROLLED_BACK, Access, Direct,
 from tautolog.worker.store.reports import Reports
 from tautolog.worker.store.sqlite_outbox import SCHEMA as OUTBOX
 from tautolog.worker.store.sqlite_outbox import SqliteOutbox
-from tautolog.worker.threads import HandlerThreads
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS tautolog_partitions (

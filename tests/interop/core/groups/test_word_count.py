@@ -16,12 +16,12 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from support.raw_client import RawClient
 from support.served import TIMEOUT_S, wait_for
 from tautolog.core.groups.classic.subscription import read_assignment
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.streams_group_describe import StreamsGroupDescribeRequest
 from tautolog.experiments.systems.kafka import VERSION
 from tautolog.local.served import QUICK_GROUPS, Served
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.streams_group_describe import StreamsGroupDescribeRequest
 
 pytestmark = pytest.mark.nightly
 

@@ -14,12 +14,12 @@ from support.logins import CLOSED, LoginClient, alter_users, ports_in, upsertion
 from support.raw_client import FETCH, PRODUCE, batch, fetch_request, produce_request
 from support.secured import PASSWORD
 from support.served import TIMEOUT_S, wait_for
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages.api_versions import ApiVersionsRequest
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.sasl_authenticate import SaslAuthenticateRequest
 from tautolog.net.security.connections import LOGIN_FRAME_BYTES, MOST_LOGINS
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 
 FAILED = ErrorCode.SASL_AUTHENTICATION_FAILED
 

@@ -4,7 +4,7 @@ import pytest
 
 from support.logins import CLOSED, LoginClient, ports_in
 from support.served import wait_for
-from tautolog.core.messages.metadata import MetadataRequest
+from tautolog.protocol.messages.metadata import MetadataRequest
 
 
 def test_limits_of_frames_and_logins(serve):

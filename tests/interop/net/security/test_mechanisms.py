@@ -13,17 +13,17 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from support.secured import Issuer
 from support.served import wait_for
+from tautolog.common.steps import finish
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import RemoveUserScramCredentialRecord, encode
-from tautolog.core.security.scram import BY_NAME, LoginError
-from tautolog.core.steps import finish
 from tautolog.net.security.client import TOKEN_URL, ClientSecurity
 from tautolog.net.security.mechanisms import advance, with_token
 from tautolog.net.security.policy import Security
 from tautolog.net.security.settings import SettingsError
 from tautolog.net.security.tls import server_context
 from tautolog.net.security.tokens import URL, Tokens
+from tautolog.protocol.scram import BY_NAME, LoginError
 
 SHA_256 = BY_NAME["SCRAM-SHA-256"]
 KEYS = SHA_256.from_password("user", "pencil", b64decode("W22ZaJ0SNY7soEsUEjb6gQ=="))

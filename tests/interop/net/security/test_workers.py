@@ -14,9 +14,9 @@ from support.workers import QUICK, running, until
 from tautolog.cli.main import tautolog
 from tautolog.client import configs as client_config
 from tautolog.worker import Reject, SendError, Worker, WorkerError
-from tautolog.worker import connection as worker_connection
 from tautolog.worker import running as worker_running
-from tautolog.worker.kafka import Admin
+from tautolog.worker.connections import connection as worker_connection
+from tautolog.worker.connections.kafka import Admin
 
 GUIDE = Path(__file__).parents[4] / "docs/how-to/permissions-and-quotas.md"
 

@@ -8,28 +8,6 @@ from support.whole_broker import WholeBroker
 from tautolog.core.configs import definitions
 from tautolog.core.configs.definitions import BadValue
 from tautolog.core.controller.config_changes import Change, Operation, set_on
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_configs, describe_configs, incremental_alter_configs
-from tautolog.core.messages.create_partitions import (
-    CreatePartitionsAssignment,
-    CreatePartitionsRequest,
-    CreatePartitionsTopic,
-)
-from tautolog.core.messages.create_topics import (
-    CreatableReplicaAssignment,
-    CreatableTopic,
-    CreatableTopicConfig,
-    CreateTopicsRequest,
-)
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
-from tautolog.core.messages.describe_cluster import DescribeClusterRequest
-from tautolog.core.messages.describe_topic_partitions import (
-    DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsRequestCursor,
-    TopicRequest,
-)
-from tautolog.core.messages.list_config_resources import ListConfigResourcesRequest
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.core.metadata.names import problem
 from tautolog.core.metadata.records import (
     ClientQuotaRecord,
@@ -44,8 +22,30 @@ from tautolog.core.metadata.records import (
     decode,
     encode,
 )
-from tautolog.core.node import Disconnect
-from tautolog.core.records.errors import RecordsError
+from tautolog.core.runtime.node import Disconnect
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_configs, describe_configs, incremental_alter_configs
+from tautolog.protocol.messages.create_partitions import (
+    CreatePartitionsAssignment,
+    CreatePartitionsRequest,
+    CreatePartitionsTopic,
+)
+from tautolog.protocol.messages.create_topics import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequest,
+)
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+from tautolog.protocol.messages.describe_cluster import DescribeClusterRequest
+from tautolog.protocol.messages.describe_topic_partitions import (
+    DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsRequestCursor,
+    TopicRequest,
+)
+from tautolog.protocol.messages.list_config_resources import ListConfigResourcesRequest
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.records.errors import RecordsError
 
 KNOWN = [d.name for table in (definitions.topic, definitions.broker, definitions.group) for d in table().values()]
 FAVOURITES = ["retention.ms", "cleanup.policy", "log.cleanup.policy", "share.isolation.level", "match", "nope"]

@@ -11,9 +11,9 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from support.whole_broker import WholeBroker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.config_changes import Change, Operation
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.create_partitions import CreatePartitionsTopic
-from tautolog.core.ports import StorageError
+from tautolog.core.runtime.ports import StorageError
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.create_partitions import CreatePartitionsTopic
 
 NAMES = st.sampled_from(["a", "c.d", "c_d", "__consumer_offsets", "a/b", ""])
 CONFIGS = st.dictionaries(

@@ -13,7 +13,7 @@ from support.consumer_members import ConsumerMember, described, settle
 from support.group_world import GroupWorld
 from tautolog.core.groups.assignors import ASSIGNORS
 from tautolog.core.groups.consumer.group import ConsumerGroup
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 
 NAMES = "abcd"
 EVENTS = st.lists(

@@ -15,23 +15,23 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from support.group_transcript import subscription
 from support.group_world import GroupWorld
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.group import GroupState
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
-from tautolog.core.messages.offset_commit import (
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.messages.offset_delete import (
+from tautolog.protocol.messages.offset_delete import (
     OffsetDeleteRequest,
     OffsetDeleteRequestPartition,
     OffsetDeleteRequestTopic,
 )
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
-from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 
 CLIENTS = ("a", "b", "c", "d", "e")
 STATIC = {"d": "id", "e": "ie"}

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from support.logs import Seeded, TryLog, at, compressed, everything
-from tautolog.core.records.record import batch_records
+from tautolog.protocol.records.record import batch_records
 
 KEYS = st.sampled_from([b"a", b"b", b"c", b"d"])
 HOUR = 3_600_000

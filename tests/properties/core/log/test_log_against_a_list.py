@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from support.logs import Seeded, TryLog, everything, offsets
-from tautolog.core.ports import StorageError
-from tautolog.core.records.record import Record
+from tautolog.core.runtime.ports import StorageError
+from tautolog.protocol.records.record import Record
 
 SEEDS = st.integers(0, 2**20)
 BATCHES = st.tuples(

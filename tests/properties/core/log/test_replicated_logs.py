@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from support.logs import Seeded, TryLog, everything
-from tautolog.core.records.batch import batches
-from tautolog.core.records.record import batch_records
+from tautolog.protocol.records.batch import batches
+from tautolog.protocol.records.record import batch_records
 
 REPLICAS = st.integers(0, 2)
 COUNTS = st.lists(st.integers(1, 3), min_size=1, max_size=4)

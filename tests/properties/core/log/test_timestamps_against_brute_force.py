@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from support.logs import TryLog, compressed, everything
-from tautolog.core.records.record import Record
+from tautolog.protocol.records.record import Record
 
 TIMES = st.integers(-1, 30)
 BATCHES = st.lists(st.tuples(st.integers(0, 60), st.lists(TIMES, min_size=1, max_size=4)), max_size=12)

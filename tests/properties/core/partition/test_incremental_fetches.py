@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from support.small_broker import SmallBroker, batch
-from tautolog.core.errors import ErrorCode
+from tautolog.protocol.errors import ErrorCode
 
 TOPICS = ("a", "b")
 PARTITIONS = [(topic, index) for topic in TOPICS for index in (0, 1)]

@@ -9,7 +9,7 @@ import pytest
 
 from support.core_search import WrongStepError, explore
 from support.partition_search import PartitionSearch
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 
 LEARN = (1, "learn"), (2, "learn"), (3, "learn")
 

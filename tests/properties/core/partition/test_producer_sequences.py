@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from support.small_broker import SmallBroker, batch
-from tautolog.core.errors import ErrorCode
+from tautolog.protocol.errors import ErrorCode
 
 TOP = 2**31 - 1
 REMEMBERED = 5

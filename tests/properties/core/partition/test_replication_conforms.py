@@ -12,9 +12,9 @@ from support import cluster_world
 from support.traces import validated
 from tautolog.core.broker import Broker
 from tautolog.core.errors import InvariantBroken
-from tautolog.core.ports import StorageError
-from tautolog.core.protections import Protection
-from tautolog.refinement.traces import Traces
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.invariants.refinement.traces import Traces
 from tautolog.sim.steps import BrokenInvariant
 
 

@@ -6,12 +6,12 @@ import pytest
 
 from support.nodes import MOVE, directory_id
 from support.operated_cluster import TOPIC, OperatedCluster
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.add_raft_voter import AddRaftVoterRequest, Listener
-from tautolog.core.messages.remove_raft_voter import RemoveRaftVoterRequest
-from tautolog.core.node import CONTROLLERS
-from tautolog.core.ports import NewerDataError
 from tautolog.core.quorum import state
+from tautolog.core.runtime.node import CONTROLLERS
+from tautolog.core.runtime.ports import NewerDataError
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.add_raft_voter import AddRaftVoterRequest, Listener
+from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
 
 
 def addition(node_id, port):

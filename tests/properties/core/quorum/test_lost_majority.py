@@ -7,10 +7,10 @@ import pytest
 from support.cluster_world import ClusterWorld
 from support.nodes import Chance
 from tautolog.core.controller.recovery import NotRecoverable, Recovery
-from tautolog.core.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
-from tautolog.core.ports import DiskGivenUpError
 from tautolog.core.quorum.voter_changes import remove_voter
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.ports import DiskGivenUpError
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 
 
 def cluster(brokers=3, **settings):

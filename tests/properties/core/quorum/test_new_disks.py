@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from support.cluster_world import BrokerProcess, ClusterWorld
-from tautolog.core.errors import ErrorCode
-from tautolog.core.protections import Protection
 from tautolog.core.quorum import standing
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.voter_changes import join, remove_voter
+from tautolog.core.runtime.protections import Protection
+from tautolog.protocol.errors import ErrorCode
 
 
 def cluster(seed=0, brokers=3, **settings):

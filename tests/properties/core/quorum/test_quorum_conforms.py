@@ -11,8 +11,8 @@ from properties.core.quorum import test_quorum_voters
 from support.quorum_world import QuorumWorld
 from support.traces import validated
 from tautolog.core.errors import InvariantBroken
-from tautolog.core.protections import Protection
-from tautolog.refinement.quorum import QuorumTrace
+from tautolog.core.runtime.protections import Protection
+from tautolog.invariants.refinement.quorum import QuorumTrace
 
 
 def traced(monkeypatch, seed, *without):

@@ -12,7 +12,7 @@ import pytest
 
 from support.core_search import WrongStepError, explore
 from support.quorum_search import QuorumSearch
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 
 FIRST = 1, "wake"
 SECOND = 3, "wake"

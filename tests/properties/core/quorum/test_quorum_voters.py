@@ -6,10 +6,10 @@ import pytest
 
 from support.cluster_world import ClusterWorld
 from support.quorum_world import QuorumWorld
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.add_raft_voter import AddRaftVoterRequest
-from tautolog.core.messages.add_raft_voter import Listener as Endpoint
-from tautolog.core.messages.remove_raft_voter import RemoveRaftVoterRequest
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.add_raft_voter import AddRaftVoterRequest
+from tautolog.protocol.messages.add_raft_voter import Listener as Endpoint
+from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
 
 
 def disturb(world, member):

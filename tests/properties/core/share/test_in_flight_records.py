@@ -12,10 +12,10 @@ import random
 import attrs
 import pytest
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 from tautolog.core.share.batches import FINISHED, RecordState, Stored, overlay
 from tautolog.core.share.in_flight import Acknowledged, Answer, InFlight, Limits, LogBatch, Request
+from tautolog.protocol.errors import ErrorCode
 
 LOG = [LogBatch(0, 1), LogBatch(2, 2), LogBatch(3, 3, aborted=True), LogBatch(4, 5), LogBatch(6, 7)]
 SIZE = 8

@@ -4,10 +4,10 @@ import pytest
 
 from support.whole_broker import PEER, WholeBroker
 from tautolog.core import api
-from tautolog.core.messages.api_versions import ApiVersionsRequest
-from tautolog.core.messages.metadata import MetadataRequest
-from tautolog.core.node import Disconnect, Reply, Request
-from tautolog.wire import schema
+from tautolog.core.runtime.node import Disconnect, Reply, Request
+from tautolog.protocol import schema
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest
+from tautolog.protocol.messages.metadata import MetadataRequest
 
 KAFKA = {
     "produce": (0, 13),

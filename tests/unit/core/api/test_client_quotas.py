@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from support.small_broker import SmallBroker
-from tautolog.core.node import Mute, Peer
 from tautolog.core.quotas import CONSUMED, PRODUCED, REQUESTS
+from tautolog.core.runtime.node import Mute, Peer
 
 ONE, TWO = Peer(1, "/127.0.0.1"), Peer(2, "/127.0.0.1")
 

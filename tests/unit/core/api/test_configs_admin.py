@@ -3,9 +3,9 @@
 import pytest
 
 from support.whole_broker import WholeBroker
-from tautolog.core.messages import alter_configs, incremental_alter_configs
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.list_config_resources import ListConfigResourcesRequest
+from tautolog.protocol.messages import alter_configs, incremental_alter_configs
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.list_config_resources import ListConfigResourcesRequest
 
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND, SUBTRACT = range(4)

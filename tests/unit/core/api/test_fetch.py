@@ -1,9 +1,9 @@
 import pytest
 
 from support.small_broker import SmallBroker, batch, found
-from tautolog.core.errors import ErrorCode
-from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import parse
+from tautolog.core.runtime.ports import StorageError
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.batch import parse
 
 SIZE = len(batch())
 

@@ -4,9 +4,9 @@ import pytest
 
 from support.whole_broker import PEER, WholeBroker
 from support.wire_frames import read
-from tautolog.core.messages._base import Message
-from tautolog.core.node import Reply, Request
-from tautolog.wire import codec
+from tautolog.core.runtime.node import Reply, Request
+from tautolog.protocol import codec
+from tautolog.protocol.messages._base import Message
 
 METADATA, CREATE, DELETE, DESCRIBE, ALTER, GROW, CHANGE, PARTITIONS = 3, 19, 20, 32, 33, 37, 44, 75
 KEYS = {METADATA, 18, CREATE, DELETE, DESCRIBE, ALTER, GROW, CHANGE, 60, 74, PARTITIONS}

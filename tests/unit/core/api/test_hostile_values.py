@@ -5,10 +5,10 @@ import pytest
 from support.whole_broker import WholeBroker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
 
 LONGEST = "€" * 10_922
 

@@ -7,20 +7,20 @@ from support.cluster_world import ClusterWorld
 from support.permissions import GuardedBroker, acl, creating, deleting, peer_of
 from support.whole_broker import WholeBroker
 from tautolog.core.controller.creation import MAX_RECORDS
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_client_quotas as quotas
-from tautolog.core.messages import alter_partition as altering
-from tautolog.core.messages import alter_partition_reassignments as moving
-from tautolog.core.messages import elect_leaders as electing
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.core.metadata.acls import ANY
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import TopicRecord, decode, encode
-from tautolog.core.node import Disconnect
+from tautolog.core.runtime.node import Disconnect
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_client_quotas as quotas
+from tautolog.protocol.messages import alter_partition as altering
+from tautolog.protocol.messages import alter_partition_reassignments as moving
+from tautolog.protocol.messages import elect_leaders as electing
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 TOO_MANY = MAX_RECORDS + 1
 

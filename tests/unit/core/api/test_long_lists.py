@@ -9,14 +9,14 @@ import pytest
 
 from support.extremes.lists import HANDLERS, ONLY_OF_NODES, THINGS, FullBroker, entries_in, errors_in, newest_versions
 from support.whole_broker import WholeBroker
-from tautolog.core import slices
 from tautolog.core.api import SHARE_STATES, _lists, produce
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.describe_producers import DescribeProducersRequest, TopicRequest
 from tautolog.core.partition import turns
-from tautolog.wire.primitives import MOST_ELEMENTS
-from tautolog.wire.schema import NEVER
+from tautolog.core.runtime import slices
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.describe_producers import DescribeProducersRequest, TopicRequest
+from tautolog.protocol.primitives import MOST_ELEMENTS
+from tautolog.protocol.schema import NEVER
 
 SCALE = 100
 MOST_CALLS = 3_000_000 // SCALE

@@ -3,13 +3,13 @@
 import pytest
 
 from support.whole_broker import WholeBroker
-from tautolog.core.messages.describe_cluster import DescribeClusterRequest
-from tautolog.core.messages.describe_topic_partitions import (
+from tautolog.protocol.messages.describe_cluster import DescribeClusterRequest
+from tautolog.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsRequestCursor,
     TopicRequest,
 )
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 NONE = bytes(16)
 UNASKED = -(2**31)

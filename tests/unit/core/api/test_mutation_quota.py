@@ -4,14 +4,14 @@ import pytest
 
 from support.cluster_world import ClusterWorld
 from support.whole_broker import WholeBroker
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_client_quotas as quotas
-from tautolog.core.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_client_quotas as quotas
+from tautolog.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 THROTTLED = ErrorCode.THROTTLING_QUOTA_EXCEEDED
 

@@ -2,14 +2,14 @@ import pytest
 
 from support.logs import sealed
 from support.small_broker import START, SmallBroker, batch
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.offset_for_leader_epoch import (
+from tautolog.core.runtime.ports import StorageError
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-from tautolog.core.ports import StorageError
 
 T = START.wall_ms
 

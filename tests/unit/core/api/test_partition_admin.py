@@ -2,12 +2,12 @@ import pytest
 
 from support.small_broker import START, SmallBroker, batch
 from support.whole_broker import WholeBroker
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from tautolog.core.messages.describe_log_dirs import DescribableLogDirTopic, DescribeLogDirsRequest
-from tautolog.core.messages.describe_producers import DescribeProducersRequest, TopicRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.ports import StorageError
+from tautolog.core.runtime.ports import StorageError
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from tautolog.protocol.messages.describe_log_dirs import DescribableLogDirTopic, DescribeLogDirsRequest
+from tautolog.protocol.messages.describe_producers import DescribeProducersRequest, TopicRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 
 
 @pytest.fixture

@@ -7,17 +7,17 @@ import pytest
 from conformance.permissions import InProcess, UserTalk, join, refusals
 from support.permissions import AUTHORIZER, GuardedBroker, creating, deleting, peer_of
 from support.whole_broker import WholeBroker
+from tautolog.common.steps import finish
 from tautolog.core import api
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.allocate_producer_ids import AllocateProducerIdsRequest
 from tautolog.core.metadata.acls import Operation, ResourceType
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import CONTROLLERS, Disconnect
 from tautolog.core.permissions.authorizer import Authorizer
 from tautolog.core.permissions.check import MOST_LINES
 from tautolog.core.permissions.rules import OPEN, RULES
-from tautolog.core.steps import finish
+from tautolog.core.runtime.node import CONTROLLERS, Disconnect
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest
 
 ANNA = peer_of("anna")
 

@@ -2,12 +2,12 @@ import pytest
 
 from support.logs import compressed
 from support.small_broker import START, SmallBroker, batch
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.records.batch import HEADER, batches, parse
-from tautolog.core.records.codecs import Codec
-from tautolog.core.records.crc32c import crc32c
-from tautolog.core.records.record import Record, build, records
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.batch import HEADER, batches, parse
+from tautolog.protocol.records.codecs import Codec
+from tautolog.protocol.records.crc32c import crc32c
+from tautolog.protocol.records.record import Record, build, records
 
 
 @pytest.fixture

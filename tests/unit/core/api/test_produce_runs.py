@@ -7,16 +7,16 @@ import pytest
 from support.calls import calls
 from support.piped_broker import PipedBroker
 from support.stepper import WALL_MS
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.api_keys import PRODUCE
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.records.batch import parse
-from tautolog.core.records.codecs import Codec, packed
-from tautolog.core.records.crc32c import FAST
-from tautolog.core.records.record import build
-from tautolog.wire import runs
-from tautolog.wire.codec import decode_response, encode_request
-from tautolog.wire.frames import split
+from tautolog.protocol import runs
+from tautolog.protocol.codec import decode_response, encode_request
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.frames import split
+from tautolog.protocol.messages.api_keys import PRODUCE
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.codecs import Codec, packed
+from tautolog.protocol.records.crc32c import FAST
+from tautolog.protocol.records.record import build
 
 
 class Load:

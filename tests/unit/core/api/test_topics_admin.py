@@ -3,10 +3,10 @@
 import pytest
 
 from support.whole_broker import WholeBroker
-from tautolog.core.messages import create_partitions, create_topics, delete_topics
-from tautolog.core.messages.create_topics import CreatableReplicaAssignment as Assignment
-from tautolog.core.messages.create_topics import CreatableTopic as Topic
-from tautolog.core.messages.create_topics import CreatableTopicConfig as Config
+from tautolog.protocol.messages import create_partitions, create_topics, delete_topics
+from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment as Assignment
+from tautolog.protocol.messages.create_topics import CreatableTopic as Topic
+from tautolog.protocol.messages.create_topics import CreatableTopicConfig as Config
 
 NONE = bytes(16)
 TOO_MANY = "Excessively large number of partitions per request."

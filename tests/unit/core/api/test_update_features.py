@@ -3,8 +3,8 @@
 import pytest
 
 from support.whole_broker import WholeBroker
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
 
 
 @pytest.mark.parametrize(

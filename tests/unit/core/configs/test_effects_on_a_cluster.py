@@ -7,20 +7,20 @@ from unittest.mock import patch
 from support.cluster_world import ClusterWorld
 from support.config_effects import shows
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages import share_fetch, vote
-from tautolog.core.messages.offset_commit import (
+from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from tautolog.core.runtime.node import Answer, Failure, FailureKind
+from tautolog.core.runtime.ports import StorageFull
+from tautolog.core.share.leader import ShareLeader
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages import share_fetch, vote
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
-from tautolog.core.node import Answer, Failure, FailureKind
-from tautolog.core.ports import StorageFull
-from tautolog.core.records.record import build
-from tautolog.core.share.leader import ShareLeader
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 
 FETCH, VOTE, HEARTBEAT = 1, 52, 63
 

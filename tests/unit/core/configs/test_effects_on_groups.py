@@ -9,17 +9,17 @@ from support.share_members import GROUP, ShareMember, ShareWorld
 from support.streams_members import StreamsMember, word_count
 from support.whole_broker import WholeBroker
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.messages.share_fetch import ShareFetchRequest
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
-from tautolog.core.records.record import build
 from tautolog.core.share.in_flight import Answer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages.share_fetch import ShareFetchRequest
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from tautolog.protocol.records.record import build
 
 SMALL = {"offsets.topic.num.partitions": 1, "share.coordinator.state.topic.num.partitions": 1}
 NO_DELAY = {"group.streams.initial.rebalance.delay.ms": 0}

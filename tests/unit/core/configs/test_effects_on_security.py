@@ -15,14 +15,14 @@ from support.permissions import GuardedBroker, peer_of
 from support.secured import Issuer
 from support.whole_broker import WholeBroker
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.security.scram import LoginError
 from tautolog.net.security import tokens
 from tautolog.net.security.mechanisms import advance, with_plain
 from tautolog.net.security.policy import Security
 from tautolog.net.security.settings import SettingsError
 from tautolog.net.security.tls import client_context
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.scram import LoginError
 
 FILES = SimpleNamespace(issuer=None)
 OAUTH = "sasl.oauthbearer"

@@ -6,25 +6,25 @@ import pytest
 
 from support.cluster_world import ClusterWorld
 from tautolog.core.controller import elections
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.alter_partition_reassignments import (
+from tautolog.core.metadata.image import Partition
+from tautolog.core.metadata.records import FeatureLevelRecord, ProducerIdsRecord
+from tautolog.core.quorum import snapshots
+from tautolog.core.quorum.member import TOPIC as METADATA
+from tautolog.core.runtime.node import CONTROLLERS, Left, Peer, Request
+from tautolog.core.runtime.ports import StorageError, StorageFull
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
     ReassignableTopic,
 )
-from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
-from tautolog.core.messages.incremental_alter_configs import (
+from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
+from tautolog.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
-from tautolog.core.messages.vote import VoteRequest, VoteRequestPartitionData, VoteRequestTopicData
-from tautolog.core.metadata.image import Partition
-from tautolog.core.metadata.records import FeatureLevelRecord, ProducerIdsRecord
-from tautolog.core.node import CONTROLLERS, Left, Peer, Request
-from tautolog.core.ports import StorageError, StorageFull
-from tautolog.core.quorum import snapshots
-from tautolog.core.quorum.member import TOPIC as METADATA
+from tautolog.protocol.messages.vote import VoteRequest, VoteRequestPartitionData, VoteRequestTopicData
 
 TOPIC = 2
 

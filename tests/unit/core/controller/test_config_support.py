@@ -8,13 +8,13 @@ from support.whole_broker import WholeBroker
 from tautolog.core.configs import definitions, support
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Effect, Resource
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_configs as replacing
-from tautolog.core.messages import incremental_alter_configs as altering
 from tautolog.core.metadata.records import ConfigRecord
 from tautolog.net.config_notices import Notices
-from tautolog.net.directory import Refused, claim
+from tautolog.net.disk.directory import Refused, claim
 from tautolog.net.options import combine
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_configs as replacing
+from tautolog.protocol.messages import incremental_alter_configs as altering
 
 REFUSED = [one for one in definitions.broker().values() if one.effect is Effect.REFUSED]
 

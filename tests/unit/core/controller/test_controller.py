@@ -7,12 +7,12 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller import creation
 from tautolog.core.controller.config_changes import Change, Operation
 from tautolog.core.controller.controller import PRODUCER_IDS_A_BLOCK
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.create_partitions import CreatePartitionsTopic
-from tautolog.core.messages.create_topics import CreatableTopic
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.core.metadata.records import PartitionRecord
-from tautolog.core.node import METADATA_FOLDER
+from tautolog.core.runtime.node import METADATA_FOLDER
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.create_partitions import CreatePartitionsTopic
+from tautolog.protocol.messages.create_topics import CreatableTopic
 
 
 @pytest.fixture

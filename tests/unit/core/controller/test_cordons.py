@@ -5,14 +5,14 @@ import pytest
 from support.cluster_world import ClusterWorld
 from support.whole_broker import WholeBroker
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_partition_reassignments as moving
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
-from tautolog.core.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.describe_log_dirs import DescribeLogDirsRequest
-from tautolog.net.directory import Refused
+from tautolog.net.disk.directory import Refused
 from tautolog.net.options import combine
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_partition_reassignments as moving
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
+from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 
 
 def cordon(node_id, value):

@@ -5,17 +5,17 @@ import pytest
 from support.cluster_world import BrokerProcess, ClusterWorld
 from tautolog.core.controller.by_logs import ByLogs
 from tautolog.core.controller.partitions import UNCLEAN
-from tautolog.core.errors import ErrorCode
 from tautolog.core.log import aside
 from tautolog.core.log.segment import LOG, file_name
-from tautolog.core.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.elect_leaders import ElectLeadersRequest
-from tautolog.core.messages.unregister_broker import UnregisterBrokerRequest
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.doubts import NO_DOUBTS
 from tautolog.core.partition.commit_notes import FILE, PAUSE_MS
-from tautolog.core.protections import Protection
-from tautolog.core.records.record import records
+from tautolog.core.runtime.protections import Protection
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
+from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
+from tautolog.protocol.records.record import records
 
 SESSION_MS = 3000
 OTHER = 4

@@ -3,10 +3,10 @@
 import pytest
 
 from support.stepper import WALL_MS, Counting, PartOfBroker
-from tautolog.core.ports import Instant, StorageError
 from tautolog.core.quorum import log as metadata_log
 from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.voters import Voters
+from tautolog.core.runtime.ports import Instant, StorageError
 from tautolog.sim.disk import SimDisk
 
 

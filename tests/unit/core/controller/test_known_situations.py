@@ -6,17 +6,17 @@ from support.nodes import directory_id
 from support.operated_cluster import TOPIC, OperatedCluster
 from tautolog.core.api.describe_log_dirs import data_directory
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import incremental_alter_configs as configs
-from tautolog.core.messages.alter_replica_log_dirs import (
+from tautolog.core.metadata import features
+from tautolog.core.metadata.records import ConfigRecord
+from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import incremental_alter_configs as configs
+from tautolog.protocol.messages.alter_replica_log_dirs import (
     AlterReplicaLogDir,
     AlterReplicaLogDirsRequest,
     AlterReplicaLogDirTopic,
 )
-from tautolog.core.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
-from tautolog.core.metadata import features
-from tautolog.core.metadata.records import ConfigRecord
-from tautolog.core.node import CONTROLLERS, Peer, Request
+from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
 
 
 def cluster(replicas=(2, 3, 4), brokers=4, **settings):

@@ -10,7 +10,7 @@ from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.snapshots import SnapshotId
 from tautolog.core.quorum.voters import Voters
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.runtime import Runtime
 from tautolog.sim.disk import SimDisk
 
 

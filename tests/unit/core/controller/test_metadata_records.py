@@ -15,7 +15,7 @@ from tautolog.core.metadata.records import (
     decode,
     encode,
 )
-from tautolog.core.records.errors import RecordsError
+from tautolog.protocol.records.errors import RecordsError
 
 TOPIC_ID = bytes.fromhex("d2d73faa0a6b45d0a4ec4093422bef69")
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import tautolog.core
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 from tautolog_spec.bugs import BUGS
 from tautolog_spec.models import load
 

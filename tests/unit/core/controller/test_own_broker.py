@@ -1,7 +1,7 @@
 """The controller and the broker in its own process."""
 
 from support.whole_broker import WholeBroker
-from tautolog.core.messages.create_topics import CreatableTopic
+from tautolog.protocol.messages.create_topics import CreatableTopic
 
 
 def test_broker_does_not_fence_itself_while_a_sync_is_slow():

@@ -7,11 +7,11 @@ import pytest
 from support import cluster_world
 from support.cluster_world import ClusterWorld
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.messages import alter_partition_reassignments as moving
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
-from tautolog.core.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 from tautolog.core.metadata import displaced
+from tautolog.protocol.messages import alter_partition_reassignments as moving
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
+from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 
 AWAY = 3
 LONG_MS = 6000

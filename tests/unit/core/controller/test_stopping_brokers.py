@@ -5,9 +5,9 @@ import pytest
 from support.cluster_world import ClusterWorld
 from tautolog.core.controller.elections import Rules
 from tautolog.core.controller.partitions import _accepted
-from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest
 from tautolog.core.metadata.image import Partition, Topic
 from tautolog.core.metadata.records import PartitionChangeRecord
+from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
 
 
 def test_late_heartbeat_does_not_unfence_a_broker_that_has_stopped():

@@ -1,7 +1,7 @@
 """A broker that was removed from the cluster can come back with the same id and an empty disk."""
 
 from support.cluster_world import ClusterWorld
-from tautolog.core.messages.unregister_broker import UnregisterBrokerRequest
+from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
 
 
 def test_unregistered_broker_is_not_an_eligible_leader():

@@ -5,11 +5,11 @@ from __future__ import annotations
 from support.consumer_members import ConsumerMember, settle
 from support.group_transcript import subscription
 from support.group_world import GroupWorld
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.subscription import write_assignment
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 
 
 def world_of(**settings):

@@ -8,7 +8,7 @@ from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.epoch_member import Assignment, MemberState
 from tautolog.core.groups.epoch_records import EpochKey, Kind
 from tautolog.core.groups.loading import read_key
-from tautolog.core.records.errors import RecordsError
+from tautolog.protocol.records.errors import RecordsError
 
 KEEP = "00046b656570"
 MEMBER = KEEP + "0016" + "41" * 22

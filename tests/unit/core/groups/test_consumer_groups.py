@@ -8,13 +8,13 @@ from support.consumer_members import ConsumerMember, described, settle
 from support.group_transcript import subscription
 from support.group_world import GroupWorld
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.consumer import patterns
-from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 
 AT_ONCE = {"group.consumer.assignment.interval.ms": "0"}
 

@@ -3,17 +3,17 @@
 import pytest
 
 from support.group_world import GroupWorld
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.consumer import patterns
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.list_groups import ListGroupsRequest
-from tautolog.core.messages.offset_commit import (
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.list_groups import ListGroupsRequest
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
-from tautolog.core.messages.sync_group import SyncGroupRequest
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
+from tautolog.protocol.messages.sync_group import SyncGroupRequest
 
 
 @pytest.fixture

@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from support.group_transcript import subscription
+from tautolog.core.coordinator.journal import partition_of
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.members import Member
 from tautolog.core.groups.classic.records import group_value, read_group
@@ -17,8 +18,7 @@ from tautolog.core.groups.classic.subscription import topics_of
 from tautolog.core.groups.group import CommittedOffset
 from tautolog.core.groups.loading import read_key
 from tautolog.core.groups.records import GroupKey, OffsetKey, group_key, offset_key, offset_value, read_offset
-from tautolog.core.journal import partition_of
-from tautolog.core.records.errors import RecordsError
+from tautolog.protocol.records.errors import RecordsError
 
 TOPIC_ID = bytes.fromhex("301c71620ee74b6ab3e80194b31d923a")
 WRITTEN_BY_KAFKA = {

@@ -6,29 +6,29 @@ import pytest
 
 from support.group_transcript import subscription
 from support.group_world import GroupWorld
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.records import group_key, offset_key
-from tautolog.core.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
-from tautolog.core.messages.list_groups import ListGroupsRequest
-from tautolog.core.messages.offset_commit import (
+from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from tautolog.protocol.messages.list_groups import ListGroupsRequest
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.messages.offset_fetch import (
+from tautolog.protocol.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
     OffsetFetchRequestTopic,
     OffsetFetchRequestTopics,
 )
-from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
-from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 
 LONG = "x" * 32_768
 RANGE = [JoinGroupRequestProtocol("range", subscription("t"))]

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from support.cluster_world import ClusterWorld
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.messages.offset_commit import (
+from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.metadata.names import OFFSETS_TOPIC
 
 
 def cluster(**settings):

@@ -6,24 +6,24 @@ import pytest
 
 from support.group_transcript import subscription
 from support.whole_broker import PEER, WholeBroker, round_trip
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.messages.offset_commit import (
+from tautolog.core.runtime.node import Reply, Request
+from tautolog.core.runtime.ports import Instant
+from tautolog.protocol import codec
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
-from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
-from tautolog.core.node import Reply, Request
-from tautolog.core.ports import Instant
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from tautolog.sim.disk import SimDisk
-from tautolog.wire import codec
 
 
 class GroupBroker(WholeBroker):

@@ -6,8 +6,6 @@ from support.calls import calls
 from support.consumer_members import ConsumerMember, settle
 from support.group_world import GroupWorld
 from support.share_states import ShareMember
-from tautolog.core import slices
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups import assignors
 from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.members import Member, Parked
@@ -16,9 +14,11 @@ from tautolog.core.groups.streams import records as streams_records
 from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.groups.streams.tasks import Candidate, assign_tasks, task
 from tautolog.core.log.config import LogConfig
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
-from tautolog.core.records.errors import RecordsError
+from tautolog.core.runtime import slices
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+from tautolog.protocol.records.errors import RecordsError
 
 SETTINGS = {
     "offsets.topic.num.partitions": "1",

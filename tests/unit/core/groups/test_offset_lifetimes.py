@@ -10,17 +10,17 @@ from support.consumer_members import ConsumerMember, settle
 from support.group_world import GroupWorld
 from support.streams_members import StreamsMember, word_count
 from support.whole_broker import WholeBroker
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import offset_commit as committing
-from tautolog.core.messages import offset_delete as deleting
-from tautolog.core.messages import txn_offset_commit as transacting
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.end_txn import EndTxnRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.list_groups import ListGroupsRequest
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import offset_commit as committing
+from tautolog.protocol.messages import offset_delete as deleting
+from tautolog.protocol.messages import txn_offset_commit as transacting
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.end_txn import EndTxnRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.list_groups import ListGroupsRequest
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 
 RETENTION_MS = 60_000
 EXPIRY = {"offsets.retention.minutes": "1", "offsets.retention.check.interval.ms": "1000"}

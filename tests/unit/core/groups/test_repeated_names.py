@@ -4,16 +4,16 @@ import pytest
 
 from support.share_members import GROUP, ShareWorld
 from support.whole_broker import WholeBroker
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import describe_share_group_offsets as describing
-from tautolog.core.messages import initialize_share_group_state as initializing
-from tautolog.core.messages import offset_fetch as fetching
-from tautolog.core.messages.offset_commit import (
+from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import describe_share_group_offsets as describing
+from tautolog.protocol.messages import initialize_share_group_state as initializing
+from tautolog.protocol.messages import offset_fetch as fetching
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.metadata.names import OFFSETS_TOPIC
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import pytest
 from tautolog.core.groups.loading import read_key
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.share.records import ShareKey
-from tautolog.core.records.errors import RecordsError
+from tautolog.protocol.records.errors import RecordsError
 
 NAME = "share-group-members.group"
 GROUP = "0019" + NAME.encode().hex()

@@ -7,23 +7,23 @@ import pytest
 from support.consumer_members import ConsumerMember
 from support.group_world import GroupWorld
 from support.share_states import ShareMember, described
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.alter_share_group_offsets import (
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_share_group_offsets import (
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsRequestPartition,
     AlterShareGroupOffsetsRequestTopic,
 )
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.delete_share_group_offsets import (
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.delete_share_group_offsets import (
     DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsRequestTopic,
 )
-from tautolog.core.messages.describe_share_group_offsets import (
+from tautolog.protocol.messages.describe_share_group_offsets import (
     DescribeShareGroupOffsetsRequest,
     DescribeShareGroupOffsetsRequestGroup,
     DescribeShareGroupOffsetsRequestTopic,
 )
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 
 AT_ONCE = {"group.share.assignment.interval.ms": "0"}
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from support.cluster_world import ClusterWorld
-from tautolog.core.messages import alter_share_group_offsets as altering
-from tautolog.core.messages import delete_records as deleting
-from tautolog.core.messages import describe_share_group_offsets as describing
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
+from tautolog.protocol.messages import alter_share_group_offsets as altering
+from tautolog.protocol.messages import delete_records as deleting
+from tautolog.protocol.messages import describe_share_group_offsets as describing
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 
 
 def cluster():

@@ -9,14 +9,14 @@ from support.share_members import GROUP, ShareWorld
 from support.share_members import ShareMember as Reader
 from support.share_states import ShareMember, described
 from support.whole_broker import WholeBroker
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.share.partitions import MOST_AWAITED
-from tautolog.core.messages import alter_share_group_offsets as altering
-from tautolog.core.messages import delete_share_group_offsets as deleting
-from tautolog.core.messages import initialize_share_group_state as initializing
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.share.in_flight import Answer
 from tautolog.core.share.records import Key
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_share_group_offsets as altering
+from tautolog.protocol.messages import delete_share_group_offsets as deleting
+from tautolog.protocol.messages import initialize_share_group_state as initializing
 
 BY_CONFIG = -1
 

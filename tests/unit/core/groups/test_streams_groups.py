@@ -10,28 +10,28 @@ from support.cluster_world import ClusterWorld
 from support.group_world import GroupWorld
 from support.permissions import GuardedBroker, creating, peer_of
 from support.streams_members import StreamsMember, word_count
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.epoch_records import encode_key
 from tautolog.core.groups.loading import read_key
 from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.groups.streams.tasks import STANDBY, Candidate, assign_tasks, task
 from tautolog.core.groups.streams.topology import StatusCode
-from tautolog.core.messages.offset_commit import (
+from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.messages.streams_group_describe import StreamsGroupDescribeRequest
-from tautolog.core.messages.streams_group_heartbeat import (
+from tautolog.protocol.messages.streams_group_describe import StreamsGroupDescribeRequest
+from tautolog.protocol.messages.streams_group_heartbeat import (
     CopartitionGroup,
     StreamsGroupHeartbeatRequestEndpoint,
     TopicInfo,
 )
-from tautolog.core.messages.streams_group_topology_description_update import (
+from tautolog.protocol.messages.streams_group_topology_description_update import (
     StreamsGroupTopologyDescriptionUpdateRequest,
 )
-from tautolog.core.metadata.names import OFFSETS_TOPIC
-from tautolog.core.records.errors import RecordsError
+from tautolog.protocol.records.errors import RecordsError
 
 AT_ONCE = {"group.streams.initial.rebalance.delay.ms": "0", "group.streams.assignment.interval.ms": "0"}
 TASKS = {(name, index) for name in "01" for index in range(3)}

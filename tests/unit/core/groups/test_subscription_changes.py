@@ -7,7 +7,7 @@ import pytest
 from support.classic_members import ClassicMember
 from support.consumer_members import ConsumerMember, described, settle
 from support.group_world import GroupWorld
-from tautolog.core.errors import ErrorCode
+from tautolog.protocol.errors import ErrorCode
 
 ALL = [("t", index) for index in range(4)]
 

@@ -3,10 +3,10 @@
 import pytest
 
 from support.logs import FOLDER, TryLog, at
-from tautolog.core.errors import ErrorCode
 from tautolog.core.log.checkpoint import FILE
-from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import HEADER_SIZE
+from tautolog.core.runtime.ports import StorageError
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.batch import HEADER_SIZE
 
 PRODUCER = {"producer_id": 7, "producer_epoch": 0}
 

@@ -4,9 +4,9 @@ import pytest
 
 from support.logs import TryLog, at, everything
 from tautolog.core.errors import InvariantBroken
-from tautolog.core.ports import StorageError, StorageFull
-from tautolog.core.records.batch import assign, parse
-from tautolog.core.records.record import Record, build
+from tautolog.core.runtime.ports import StorageError, StorageFull
+from tautolog.protocol.records.batch import assign, parse
+from tautolog.protocol.records.record import Record, build
 
 
 def bases(log):

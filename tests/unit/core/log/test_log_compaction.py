@@ -6,11 +6,11 @@ import pytest
 
 from support.logs import FOLDER, TryLog, at, compressed, everything, sealed
 from tautolog.core.log import compaction
-from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import check, parse
-from tautolog.core.records.codecs import Codec
-from tautolog.core.records.control import ControlType, EndMarker, build_end_marker, read_end_marker
-from tautolog.core.records.record import Record, batch_records
+from tautolog.core.runtime.ports import StorageError
+from tautolog.protocol.records.batch import check, parse
+from tautolog.protocol.records.codecs import Codec
+from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker, read_end_marker
+from tautolog.protocol.records.record import Record, batch_records
 
 COMPACT = {
     "cleanup_policy": ("compact",),

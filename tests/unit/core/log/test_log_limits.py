@@ -3,7 +3,7 @@
 import pytest
 
 from support.logs import TryLog, at, compressed, everything, sealed
-from tautolog.core.records.record import Record
+from tautolog.protocol.records.record import Record
 
 LONGEST = 2**63 - 1
 

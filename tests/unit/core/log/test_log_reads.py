@@ -3,8 +3,8 @@
 import pytest
 
 from support.logs import TryLog, offsets
-from tautolog.core.ports import StorageError
-from tautolog.core.records.batch import parse
+from tautolog.core.runtime.ports import StorageError
+from tautolog.protocol.records.batch import parse
 from tautolog.sim.disk import SimDisk
 
 

@@ -8,8 +8,8 @@ from support.logs import FOLDER, TryLog, everything
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.work import BATCH_COST
-from tautolog.core.ports import StorageError, SyncFailed
-from tautolog.core.records.record import build
+from tautolog.core.runtime.ports import StorageError, SyncFailed
+from tautolog.protocol.records.record import build
 
 
 def grown(batches=10, *, checkpoint=None, **settings):

@@ -3,8 +3,8 @@
 import pytest
 
 from support.logs import FOLDER, Seeded, TryLog, at, everything, offsets
-from tautolog.core.ports import StorageError
-from tautolog.core.records.record import Record
+from tautolog.core.runtime.ports import StorageError
+from tautolog.protocol.records.record import Record
 
 
 def grown(batches=10, **settings):

@@ -4,7 +4,7 @@ import pytest
 
 from support.logs import TryLog, appended_at, compressed
 from tautolog.core.log.lookup import TimestampOffset
-from tautolog.core.records.record import Record
+from tautolog.protocol.records.record import Record
 
 
 def stamped(*timestamps):

@@ -5,12 +5,12 @@ import struct
 import pytest
 
 from support.logs import TryLog
-from tautolog.core.errors import ErrorCode
 from tautolog.core.log.producers import ProducerBatch, ProducerStates
-from tautolog.core.records.batch import assign, parse
-from tautolog.core.records.control import ControlType, EndMarker, build_end_marker
-from tautolog.core.records.crc32c import crc32c
-from tautolog.core.records.record import Record, build
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.batch import assign, parse
+from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker
+from tautolog.protocol.records.crc32c import crc32c
+from tautolog.protocol.records.record import Record, build
 
 NONE, GAP, STALE = ErrorCode.NONE, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.INVALID_PRODUCER_EPOCH
 

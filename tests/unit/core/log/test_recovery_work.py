@@ -9,8 +9,8 @@ from tautolog.core.log import work as work_module
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.log import Log
 from tautolog.core.log.work import BATCH_COST, RecoveryWork
-from tautolog.core.records.batch import assign, parse
-from tautolog.core.records.record import build
+from tautolog.protocol.records.batch import assign, parse
+from tautolog.protocol.records.record import build
 from tautolog.sim.disk import SimDisk
 
 

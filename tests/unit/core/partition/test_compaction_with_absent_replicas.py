@@ -2,8 +2,8 @@
 
 from support.cluster_world import ClusterWorld
 from support.stepper import WALL_MS
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.records.record import build
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 
 
 def test_tombstone_stays_until_all_replicas_have_it():

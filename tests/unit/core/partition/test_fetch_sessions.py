@@ -1,8 +1,8 @@
 import pytest
 
 from support.small_broker import SmallBroker, batch, found
-from tautolog.core.errors import ErrorCode
 from tautolog.core.partition.sessions import EVICTION_MS
+from tautolog.protocol.errors import ErrorCode
 
 SIZE = len(batch())
 NAMES = [("orders", 0, 0), ("orders", 1, 0), ("orders", 2, 0)]

@@ -6,8 +6,8 @@ import pytest
 
 from support.cluster_world import ClusterWorld
 from support.small_broker import SmallBroker, batch, found
-from tautolog.core.errors import ErrorCode
-from tautolog.core.node import Synced
+from tautolog.core.runtime.node import Synced
+from tautolog.protocol.errors import ErrorCode
 
 
 def after_a_power_cut(broker, topic):

@@ -6,26 +6,26 @@ import pytest
 
 from support.cluster_world import ClusterWorld
 from support.stepper import WALL_MS
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.alter_partition import (
+from tautolog.core.runtime.node import Answer, Failure, FailureKind, Peer, Request
+from tautolog.core.runtime.ports import StorageFull
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_partition import (
     AlterPartitionResponse,
     AlterPartitionResponsePartitionData,
     AlterPartitionResponseTopicData,
 )
-from tautolog.core.messages.alter_partition_reassignments import (
+from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
     ReassignableTopic,
 )
-from tautolog.core.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ReplicaState
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.node import Answer, Failure, FailureKind, Peer, Request
-from tautolog.core.ports import StorageFull
-from tautolog.core.records.record import build
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ReplicaState
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 
 
 def test_followers_of_an_idle_partition_stay_in_sync():

@@ -3,9 +3,9 @@
 import pytest
 
 from support.operated_cluster import TOPIC, OperatedCluster
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tautolog.core.partition.fetches import BY_RACK
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 
 
 def cluster(replicas=(2, 3, 4), **settings):

@@ -7,11 +7,15 @@ import pytest
 
 from support.logs import compressed, sealed
 from support.small_broker import START, SmallBroker, batch
-from tautolog.core import slices
-from tautolog.core.errors import ErrorCode
 from tautolog.core.log import compaction
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.messages.write_txn_markers import WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest
+from tautolog.core.runtime import slices
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages.write_txn_markers import (
+    WritableTxnMarker,
+    WritableTxnMarkerTopic,
+    WriteTxnMarkersRequest,
+)
 
 NOW = START.wall_ms
 COMPACTED = {"cleanup_policy": ("compact",), "segment_ms": 10, "min_cleanable_dirty_ratio": 0.0}

@@ -4,8 +4,8 @@ import pytest
 
 from support.logs import TryLog, offsets
 from support.small_broker import SmallBroker, batch, found
-from tautolog.core.errors import ErrorCode
 from tautolog.core.partition import read_ahead
+from tautolog.protocol.errors import ErrorCode
 
 SIZE = len(batch(size=1000))
 LIMIT = {"partition_max_bytes": 2 * SIZE}

@@ -3,10 +3,10 @@
 import pytest
 
 from support.whole_broker import WholeBroker
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.partition import refused
-from tautolog.core.records.record import build
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 
 
 def produce(world, sequence, producer_id=1, epoch=0, topic="orders"):

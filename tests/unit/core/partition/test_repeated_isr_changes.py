@@ -6,8 +6,8 @@ import pytest
 
 from support.cluster_world import ClusterWorld
 from support.nodes import CLIENTS
-from tautolog.core.errors import ErrorCode
-from tautolog.core.node import Failure, FailureKind
+from tautolog.core.runtime.node import Failure, FailureKind
+from tautolog.protocol.errors import ErrorCode
 
 FETCH = 1
 

@@ -3,12 +3,12 @@ import pytest
 from support.logs import Seeded
 from support.small_broker import START, SmallBroker, batch
 from support.whole_broker import WholeBroker
-from tautolog.core.errors import ErrorCode
 from tautolog.core.log.log import Log
 from tautolog.core.metadata.image import Topic
 from tautolog.core.partition.folders import Folders, folder_of
-from tautolog.core.ports import Instant, StorageError
-from tautolog.core.records.record import records
+from tautolog.core.runtime.ports import Instant, StorageError
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.record import records
 from tautolog.sim.disk import SimDisk
 
 HOUR_MS = 3_600_000

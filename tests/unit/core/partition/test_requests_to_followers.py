@@ -5,17 +5,17 @@ from __future__ import annotations
 import pytest
 
 from support.cluster_world import ClusterWorld
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.offset_for_leader_epoch import (
+from tautolog.core.partition.fetches import BY_RACK
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-from tautolog.core.node import Peer, Request
-from tautolog.core.partition.fetches import BY_RACK
 
 NOT_LEADER = ErrorCode.NOT_LEADER_OR_FOLLOWER
 

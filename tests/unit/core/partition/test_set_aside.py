@@ -6,23 +6,23 @@ from support.damaged_cluster import DamagedCluster
 from support.logs import Seeded
 from support.permissions import GuardedBroker, creating, peer_of
 from support.small_broker import SmallBroker, batch
-from tautolog.core.errors import ErrorCode
 from tautolog.core.log import aside
 from tautolog.core.log.aside import Reason
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.alter_partition_reassignments import (
+from tautolog.core.metadata.image import MOST_DELETED_TOPICS, Image
+from tautolog.core.metadata.records import RemoveTopicRecord, TopicRecord
+from tautolog.core.partition.cuts import cut_aside
+from tautolog.net.monitor.metrics import Metrics
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
     ReassignableTopic,
 )
-from tautolog.core.messages.discard_set_aside import DiscardSetAsideRequest
-from tautolog.core.messages.list_set_aside import ListSetAsideRequest
-from tautolog.core.messages.read_set_aside import ReadSetAsideRequest
-from tautolog.core.metadata.image import MOST_DELETED_TOPICS, Image
-from tautolog.core.metadata.records import RemoveTopicRecord, TopicRecord
-from tautolog.core.partition.cuts import cut_aside
-from tautolog.core.records.batch import batches
-from tautolog.net.metrics import Metrics
+from tautolog.protocol.messages.discard_set_aside import DiscardSetAsideRequest
+from tautolog.protocol.messages.list_set_aside import ListSetAsideRequest
+from tautolog.protocol.messages.read_set_aside import ReadSetAsideRequest
+from tautolog.protocol.records.batch import batches
 
 REASON = Reason("a test says so")
 

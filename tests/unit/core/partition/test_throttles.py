@@ -6,19 +6,19 @@ import pytest
 
 from support.cluster_world import ClusterWorld
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.messages.alter_partition_reassignments import (
+from tautolog.core.partition import followers
+from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
     ReassignableTopic,
 )
-from tautolog.core.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.incremental_alter_configs import (
+from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
-from tautolog.core.partition import followers
 
 BOTH_SIDES = pytest.mark.parametrize("side", ["leader", "follower"])
 

@@ -4,11 +4,11 @@ import pytest
 
 from support.stepper import WALL_MS
 from support.tiered_world import TOPIC, TieredWorld, value_of
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.node import Mute
-from tautolog.core.records.record import build
 from tautolog.core.remote.backpressure import LATE_MS
+from tautolog.core.runtime.node import Mute
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 
 BATCH = bytes(build([(None, value_of(0))], timestamp=WALL_MS))
 RATE = 2000

@@ -3,7 +3,7 @@
 from support.tiered_world import TieredWorld
 from tautolog.core.remote import keys
 from tautolog.core.remote.objects import decode_state
-from tautolog.core.store_calls import Put, Swap
+from tautolog.core.runtime.store_calls import Put, Swap
 
 
 def states(world):

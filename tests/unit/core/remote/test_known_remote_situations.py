@@ -5,8 +5,8 @@ import pytest
 from support.stepper import WALL_MS
 from support.tiered_clients import TieredClients
 from support.tiered_world import TIERED, TOPIC, value_of
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 
 
 @pytest.mark.parametrize("deleted", [False, True])

@@ -5,11 +5,11 @@ import pytest
 from support.tiered_clients import MIB, TieredClients, fetch_request, offsets_of
 from support.tiered_world import TIERED, TOPIC, value_of
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.errors import ErrorCode
 from tautolog.core.partition import reads
-from tautolog.core.records.record import records
 from tautolog.core.remote import cache, keys
-from tautolog.core.store_calls import Get
+from tautolog.core.runtime.store_calls import Get
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.record import records
 
 
 def with_history(count=13, brokers=1, **settings):

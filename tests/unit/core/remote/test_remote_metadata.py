@@ -10,16 +10,16 @@ from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.controller import remote_logs
 from tautolog.core.controller.recovery import Recovery
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.alter_remote_log import AlterRemoteLogRequest
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.records import RegisterBrokerRecord, SupportedFeature
-from tautolog.core.records.errors import RecordsError
 from tautolog.core.remote import keys
 from tautolog.core.remote.objects import decode_index, decode_published, decode_state
 from tautolog.core.remote.segments import SEGMENT, EpochStart, RemoteLog
-from tautolog.core.runtime import Runtime
-from tautolog.core.store_calls import is_key
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.store_calls import is_key
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_remote_log import AlterRemoteLogRequest
+from tautolog.protocol.records.errors import RecordsError
 
 
 @pytest.fixture(scope="module")

@@ -8,10 +8,10 @@ from support.stepper import WALL_MS
 from support.tiered_clients import TieredClients
 from support.tiered_world import TOPIC
 from tautolog.core.api import list_offsets
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import offset_for_leader_epoch as epochs
-from tautolog.core.records.record import Record
-from tautolog.core.store_calls import Get
+from tautolog.core.runtime.store_calls import Get
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import offset_for_leader_epoch as epochs
+from tautolog.protocol.records.record import Record
 
 
 def with_times(times, **settings):

@@ -9,7 +9,7 @@ from tautolog.core.remote.keys import UploadName
 from tautolog.core.remote.objects import decode_state
 from tautolog.core.remote.segments import EpochStart, RemoteLog, RemoteSegment
 from tautolog.core.remote.sweeps import is_garbage
-from tautolog.core.store_calls import Delete, Put
+from tautolog.core.runtime.store_calls import Delete, Put
 
 SWITCH_OFF = {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"}
 

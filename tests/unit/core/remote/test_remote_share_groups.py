@@ -7,12 +7,12 @@ from support.stepper import WALL_MS
 from support.tiered_clients import TieredClients
 from support.tiered_world import value_of
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.initialize_share_group_state import InitializeShareGroupStateRequest
-from tautolog.core.messages.share_acknowledge import ShareAcknowledgeRequest
-from tautolog.core.messages.share_fetch import ShareFetchRequest
 from tautolog.core.share.in_flight import Answer
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.initialize_share_group_state import InitializeShareGroupStateRequest
+from tautolog.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
+from tautolog.protocol.messages.share_fetch import ShareFetchRequest
 
 KEYS = {
     InitializeShareGroupStateRequest: api_keys.INITIALIZE_SHARE_GROUP_STATE,

@@ -5,13 +5,13 @@ import pytest
 from support.stepper import WALL_MS
 from support.tiered_clients import TieredClients, offsets_of
 from support.tiered_world import TIERED, TOPIC
-from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.node import StoreCall
-from tautolog.core.records.record import build
 from tautolog.core.remote import uploads
 from tautolog.core.remote.tiering import COPIES_AT_ONCE
+from tautolog.core.runtime.node import StoreCall
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 
 PARTITIONS = 24
 BATCH = bytes(build([(None, bytes(4000))], timestamp=WALL_MS))

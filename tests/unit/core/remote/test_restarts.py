@@ -4,17 +4,17 @@ import pytest
 
 from support.tiered_clients import TieredClients
 from support.tiered_world import TOPIC
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.alter_partition_reassignments import (
+from tautolog.core.remote import keys
+from tautolog.core.runtime.store_calls import Get
+from tautolog.net.disk.fsck import Inspection
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
     ReassignableTopic,
 )
-from tautolog.core.messages.elect_leaders import ElectLeadersRequest
-from tautolog.core.records.record import records
-from tautolog.core.remote import keys
-from tautolog.core.store_calls import Get
-from tautolog.net.fsck import Inspection
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
+from tautolog.protocol.records.record import records
 
 IDEMPOTENT, ABORTING, COMMITTING = 1, 2, 3
 UNCLEAN = {"unclean.leader.election.enable": "true"}

@@ -7,12 +7,12 @@ from support.tiered_world import TIERED, TOPIC, TieredWorld
 from tautolog.client.errors import Failed
 from tautolog.client.remote_restore.description import chain
 from tautolog.core.controller.recovery import SKIPPED_EPOCHS
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.core.remote import keys, restores
 from tautolog.core.remote.segments import EpochStart, RemoteLog, RemoteSegment
 from tautolog.core.remote.sizes import CONFIG as SIZES
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.sim.object_store import URL
 
 ID = bytes(range(16))

@@ -4,9 +4,9 @@ import pytest
 
 from support.stepper import WALL_MS
 from support.tiered_world import TOPIC, TieredWorld, value_of
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.records.record import build
 from tautolog.core.remote import ages
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 
 FUTURE = WALL_MS + 50 * 60_000
 LARGE = {"internal.segment.bytes": str(1 << 20)}

@@ -3,13 +3,13 @@
 import pytest
 
 from support.tiered_world import TIERED, TOPIC, TieredWorld, value_of
-from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
-from tautolog.core.node import StoreCall
 from tautolog.core.remote import deletions, keys, removals, sweeps, upkeep
 from tautolog.core.remote.objects import decode_state
 from tautolog.core.remote.slots import STUCK_MS
-from tautolog.core.store_calls import Delete, ListObjects, Put
+from tautolog.core.runtime.node import StoreCall
+from tautolog.core.runtime.store_calls import Delete, ListObjects, Put
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 
 
 def paths(request):

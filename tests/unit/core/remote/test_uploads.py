@@ -4,17 +4,17 @@ import pytest
 
 from support.stepper import WALL_MS
 from support.tiered_world import TOPIC, TieredWorld, value_of
+from tautolog.common.steps import finish
 from tautolog.core.disk_state import DiskProblem, Kind
-from tautolog.core.errors import ErrorCode
 from tautolog.core.log.aborted import Aborted
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import StoreCall
-from tautolog.core.records.control import ControlType, EndMarker
 from tautolog.core.remote import keys, tiering, uploads
 from tautolog.core.remote.objects import State, decode_published, decode_state
-from tautolog.core.steps import finish
-from tautolog.core.store_calls import Put
+from tautolog.core.runtime.node import StoreCall
+from tautolog.core.runtime.store_calls import Put
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.control import ControlType, EndMarker
 
 
 def test_all_replicas_keep_only_the_tail():

@@ -5,8 +5,8 @@ import random
 import pytest
 
 from support.damaged_cluster import DamagedCluster
-from tautolog.core.records.control import ControlType, EndMarker
-from tautolog.core.records.record import batch_records
+from tautolog.protocol.records.control import ControlType, EndMarker
+from tautolog.protocol.records.record import batch_records
 
 COMPACTED = {
     "log_cleanup_policy": "compact",

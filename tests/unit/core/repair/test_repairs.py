@@ -3,10 +3,10 @@
 import pytest
 
 from support.damaged_cluster import DamagedCluster
-from tautolog.core.errors import ErrorCode
 from tautolog.core.metadata.names import OFFSETS_TOPIC
-from tautolog.core.ports import StorageError
-from tautolog.core.records.record import build
+from tautolog.core.runtime.ports import StorageError
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.record import build
 
 REFUSED = ErrorCode.KAFKA_STORAGE_ERROR, []
 SCRUB = {"log_scrub_bytes_per_second": 1 << 30, "log_scrub_interval_ms": 500}

@@ -5,11 +5,11 @@ import pytest
 from support.share_members import GROUP, ShareMember, ShareWorld
 from support.whole_broker import WholeBroker
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import batch_records, build
 from tautolog.core.share import dead_letters
 from tautolog.core.share.in_flight import Answer
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import batch_records, build
 
 TOPIC = "dlq.orders"
 ENABLED = {"errors.deadletterqueue.group.enable": "true"}

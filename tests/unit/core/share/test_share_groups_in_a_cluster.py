@@ -7,15 +7,15 @@ import pytest
 from support.cluster_world import ClusterWorld
 from support.share_members import GROUP, acquired
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.messages import alter_partition_reassignments as moving
-from tautolog.core.messages import incremental_alter_configs as configuring
-from tautolog.core.messages import initialize_share_group_state as initializing
-from tautolog.core.messages import share_acknowledge as acknowledging
-from tautolog.core.messages import share_fetch as fetching
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.share.batches import name_of
 from tautolog.core.share.leader import ShareLeader
+from tautolog.protocol.messages import alter_partition_reassignments as moving
+from tautolog.protocol.messages import incremental_alter_configs as configuring
+from tautolog.protocol.messages import initialize_share_group_state as initializing
+from tautolog.protocol.messages import share_acknowledge as acknowledging
+from tautolog.protocol.messages import share_fetch as fetching
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 
 ACCEPT = 1
 

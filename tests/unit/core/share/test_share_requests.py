@@ -9,23 +9,23 @@ import pytest
 from support.share_members import GROUP, ShareMember, ShareWorld
 from support.whole_broker import PEER, WholeBroker
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_share_group_offsets as altering
-from tautolog.core.messages import incremental_alter_configs as configuring
-from tautolog.core.messages import write_share_group_state as writing
-from tautolog.core.messages.alter_client_quotas import (
+from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
+from tautolog.core.runtime.node import Reply, Request
+from tautolog.core.share.batches import Batch, RecordState, Stored, overlay
+from tautolog.core.share.in_flight import Answer
+from tautolog.core.share.records import Key, decode_key, decode_state, encode_key, encode_state
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_share_group_offsets as altering
+from tautolog.protocol.messages import incremental_alter_configs as configuring
+from tautolog.protocol.messages import write_share_group_state as writing
+from tautolog.protocol.messages.alter_client_quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasRequestEntityData,
     AlterClientQuotasRequestEntryData,
     OpData,
 )
-from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
-from tautolog.core.node import Reply, Request
-from tautolog.core.records import batch
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.share.batches import Batch, RecordState, Stored, overlay
-from tautolog.core.share.in_flight import Answer
-from tautolog.core.share.records import Key, decode_key, decode_state, encode_key, encode_state
+from tautolog.protocol.records import batch
+from tautolog.protocol.records.errors import RecordsError
 
 LOCK_MS = 30_000
 

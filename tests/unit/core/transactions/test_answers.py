@@ -23,12 +23,12 @@ from support.transactional import (
     stable_offset,
     wait,
 )
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.transactions import verification
 from tautolog.core.transactions.markers import Markers
 from tautolog.core.transactions.transaction import LAST_EPOCH, Transaction
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 
 LATER = ErrorCode.CONCURRENT_TRANSACTIONS
 FENCED = ErrorCode.PRODUCER_FENCED

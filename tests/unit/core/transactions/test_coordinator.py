@@ -5,33 +5,37 @@ import pytest
 
 from support.stepper import WALL_MS
 from support.transactional import NAME, broker, end, init, produce, put, stable_offset
-from tautolog.core.errors import ErrorCode
-from tautolog.core.journal import refuse
-from tautolog.core.messages.add_partitions_to_txn import (
+from tautolog.core.coordinator.journal import refuse
+from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from tautolog.core.transactions.records import read_key, read_transaction, transaction_key, transaction_value
+from tautolog.core.transactions.transaction import LAST_EPOCH, State, Transaction
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnPartitionResult,
     AddPartitionsToTxnResponse,
     AddPartitionsToTxnTopicResult,
 )
-from tautolog.core.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
-from tautolog.core.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.offset_commit import (
+from tautolog.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
+from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.messages.txn_offset_commit import (
+from tautolog.protocol.messages.offset_fetch import (
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchRequestTopics,
+)
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequest,
     TxnOffsetCommitRequestPartition,
     TxnOffsetCommitRequestTopic,
 )
-from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import build
-from tautolog.core.transactions.records import read_key, read_transaction, transaction_key, transaction_value
-from tautolog.core.transactions.transaction import LAST_EPOCH, State, Transaction
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import build
 
 STATE = Transaction(
     NAME,

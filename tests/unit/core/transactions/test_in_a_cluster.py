@@ -6,19 +6,19 @@ from support.cluster_world import ClusterWorld
 from support.stepper import WALL_MS
 from support.transactional import NAME
 from tautolog.core.api import write_txn_markers
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_partition_reassignments as moving
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
-from tautolog.core.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
-from tautolog.core.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
-from tautolog.core.messages.end_txn import EndTxnRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
-from tautolog.core.node import Peer, Request
-from tautolog.core.records.record import build
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_partition_reassignments as moving
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
+from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
+from tautolog.protocol.messages.end_txn import EndTxnRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 
 
 class Producer:

@@ -3,12 +3,12 @@
 import pytest
 
 from support.whole_broker import PEER, WholeBroker
-from tautolog.core import slices
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.list_transactions import ListTransactionsRequest
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
-from tautolog.core.node import Reply, Request
+from tautolog.core.runtime import slices
+from tautolog.core.runtime.node import Reply, Request
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.list_transactions import ListTransactionsRequest
 
 
 def broker_with(*names):

@@ -3,13 +3,13 @@
 import pytest
 
 from support.whole_broker import WholeBroker
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
-from tautolog.core.records.record import build
 from tautolog.core.transactions import verification
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 
 
 @pytest.fixture

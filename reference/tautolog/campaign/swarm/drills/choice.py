@@ -13,7 +13,7 @@ from tautolog.campaign.swarm.drills.controller import ControllerDrill
 from tautolog.campaign.swarm.drills.quorum import QuorumDrill
 from tautolog.campaign.swarm.drills.storage import run_storage_drills
 from tautolog.campaign.swarm.drills.store import StoreDrill
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.protections import Protection
 from tautolog.sim.choices import Choices, Stream
 from tautolog.sim.steps import BrokenInvariant, guarantee_of
 
@@ -32,22 +32,22 @@ class Drill(NamedTuple):
 
 
 _OF_METADATA: Final[Mapping[tuple[str, ...], int]] = {
-    ("core.slices.BUDGET",): 60,
+    ("core.runtime.slices.BUDGET",): 60,
     ("core.quorum.log._SEGMENT_BYTES",): 500,
     ("core.quorum.snapshots._RECORDS_A_BATCH",): 5,
 }
 _OF_CONNECTIONS: Final = {
     ("sim.transport.KERNEL_BYTES",): 600,
-    ("net.connection.TURN",): 2,
-    ("net.connection.MOST_UNSERVED",): 300,
-    ("net.connection.MOST_UNSENT",): 500,
-    ("net.connection.JOINED",): 100,
-    ("net.answers.MOST_WAITING",): 3,
-    ("net.receiving.SHARED_BYTES", "net.listener.SHARED_BYTES"): 512,
-    ("net.receiving.SMALLEST_BYTES",): 16,
-    ("net.connection.LARGE_REQUEST",): 100,
-    ("core.queues.ANSWER_BYTES",): 300,
-    ("core.queues.RECEIVING_BYTES",): 1000,
+    ("net.server.connection.TURN",): 2,
+    ("net.server.connection.MOST_UNSERVED",): 300,
+    ("net.server.connection.MOST_UNSENT",): 500,
+    ("net.server.connection.JOINED",): 100,
+    ("net.server.answers.MOST_WAITING",): 3,
+    ("net.server.receiving.SHARED_BYTES", "net.server.listener.SHARED_BYTES"): 512,
+    ("net.server.receiving.SMALLEST_BYTES",): 16,
+    ("net.server.connection.LARGE_REQUEST",): 100,
+    ("core.runtime.queues.ANSWER_BYTES",): 300,
+    ("core.runtime.queues.RECEIVING_BYTES",): 1000,
 }
 DRILLS: Final = {
     "quorum": Drill(lambda stream, without: QuorumDrill(stream, without).run(), _OF_METADATA, every=3),

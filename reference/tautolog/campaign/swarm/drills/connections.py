@@ -14,15 +14,27 @@ from typing import Any, Final, NoReturn
 
 import attrs
 
-from tautolog.campaign.checks.connections import Connections
-from tautolog.core.messages import fetch, produce
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.api_keys import API_VERSIONS, FETCH, PRODUCE
-from tautolog.core.messages.api_versions import ApiVersion, ApiVersionsResponse
-from tautolog.core.node import CONTROLLERS, Answer, Disconnect, Durable, Left, Mute, Outcome, Peer, Ready, Request
-from tautolog.core.ports import Instant
-from tautolog.core.runtime import Runtime
-from tautolog.net.listener import Limits
+from tautolog.core.runtime.node import (
+    CONTROLLERS,
+    Answer,
+    Disconnect,
+    Durable,
+    Left,
+    Mute,
+    Outcome,
+    Peer,
+    Ready,
+    Request,
+)
+from tautolog.core.runtime.ports import Instant
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.invariants.requests.connections import Connections
+from tautolog.net.server.listener import Limits
+from tautolog.protocol.codec import decode_response, encode_request
+from tautolog.protocol.messages import fetch, produce
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.api_keys import API_VERSIONS, FETCH, PRODUCE
+from tautolog.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
 from tautolog.sim.choices import Seeded, Stream
 from tautolog.sim.cluster import NODE_PORT, PORT
 from tautolog.sim.disk import SimDisk
@@ -31,7 +43,6 @@ from tautolog.sim.process import NodeFailed, Process
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.steps import BrokenInvariant
 from tautolog.sim.world import World
-from tautolog.wire.codec import decode_response, encode_request
 
 _VERSIONS: Final = {PRODUCE: 9, FETCH: 12}
 _IDLE_MS: Final = 4000

@@ -15,25 +15,25 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.campaign.checks.loading.metadata import MetadataLoads
-from tautolog.campaign.checks.loading.timers import TimersAreSet
 from tautolog.campaign.swarm.drills.nodes import Nodes, Process, host_of
 from tautolog.campaign.swarm.operators.topics import creation, deletion, growth, move
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.messages import alter_partition as proposing
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.allocate_producer_ids import AllocateProducerIdsRequest
-from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest
-from tautolog.core.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
-from tautolog.core.messages.elect_leaders import ElectLeadersRequest
-from tautolog.core.messages.report_logs import ReportedEpoch, ReportedLog, ReportLogsRequest
-from tautolog.core.messages.unregister_broker import UnregisterBrokerRequest
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.features import SUPPORTED
 from tautolog.core.metadata.image import Image, Partition, Topic
-from tautolog.core.node import CONTROLLERS, Peer
-from tautolog.core.protections import Protection
+from tautolog.core.runtime.node import CONTROLLERS, Peer
+from tautolog.core.runtime.protections import Protection
+from tautolog.invariants.loading.metadata import MetadataLoads
+from tautolog.invariants.loading.timers import TimersAreSet
+from tautolog.protocol.messages import alter_partition as proposing
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest
+from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
+from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
+from tautolog.protocol.messages.report_logs import ReportedEpoch, ReportedLog, ReportLogsRequest
+from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
 from tautolog.sim.choices import Stream
 from tautolog.sim.cluster import CLUSTER_ID, CONTROLLER_ID, NODE_PORT
 from tautolog.sim.guarantees import Guarantee

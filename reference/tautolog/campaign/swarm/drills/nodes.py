@@ -1,6 +1,6 @@
 """The nodes of a drill: shipped brokers on simulated disks, without a server, a codec or a network.
 
-The rules for the metadata look at a node after each of its steps. Calls keep the contract of `tautolog.core.node.Call`: those of one
+The rules for the metadata look at a node after each of its steps. Calls keep the contract of `tautolog.core.runtime.node.Call`: those of one
 channel get their answers in order, and a timeout ends all of them.
 """
 
@@ -13,16 +13,10 @@ from typing import Any, Final, NoReturn
 
 import attrs
 
-from tautolog.campaign.checks import Running
-from tautolog.campaign.checks.controller import Decisions
-from tautolog.campaign.checks.membership import Lifecycles, Roles
-from tautolog.campaign.checks.metadata import Publishing, VoterSets
-from tautolog.campaign.checks.observer import Observer
-from tautolog.campaign.checks.quorum import ControllerAnswers, Elections, MetadataLog
 from tautolog.core import api
 from tautolog.core.broker import Broker
-from tautolog.core.messages._base import Message
-from tautolog.core.node import (
+from tautolog.core.quorum.records import Voter, VoterEndpoint
+from tautolog.core.runtime.node import (
     CONTROLLERS,
     ITSELF,
     Answer,
@@ -37,12 +31,18 @@ from tautolog.core.node import (
     Reply,
     Request,
 )
-from tautolog.core.ports import Instant, StorageError
-from tautolog.core.protections import Protection
-from tautolog.core.quorum.records import Voter, VoterEndpoint
-from tautolog.core.timers import Action
-from tautolog.net.directory import sync_folder
-from tautolog.net.node import Fsync
+from tautolog.core.runtime.ports import Instant, StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.timers import Action
+from tautolog.invariants import Running
+from tautolog.invariants.cluster.controller import Decisions
+from tautolog.invariants.cluster.membership import Lifecycles, Roles
+from tautolog.invariants.cluster.metadata import Publishing, VoterSets
+from tautolog.invariants.cluster.quorum import ControllerAnswers, Elections, MetadataLog
+from tautolog.invariants.observer import Observer
+from tautolog.net.disk.directory import sync_folder
+from tautolog.net.server.node import Fsync
+from tautolog.protocol.messages._base import Message
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import key_of
 from tautolog.sim.cluster import CLUSTER_ID, NODE_PORT, PORT

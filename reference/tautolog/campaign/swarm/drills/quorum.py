@@ -10,16 +10,16 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from tautolog.campaign.checks.confirmations import succeeded
-from tautolog.campaign.checks.loading.metadata import MetadataLoads
 from tautolog.campaign.swarm.drills.nodes import Nodes, Process
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages.add_raft_voter import AddRaftVoterRequest, Listener
-from tautolog.core.messages.remove_raft_voter import RemoveRaftVoterRequest
-from tautolog.core.messages.unregister_broker import UnregisterBrokerRequest
-from tautolog.core.protections import Protection
 from tautolog.core.quorum.leader import Leader
+from tautolog.core.runtime.protections import Protection
+from tautolog.invariants.cluster.confirmations import succeeded
+from tautolog.invariants.loading.metadata import MetadataLoads
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages.add_raft_voter import AddRaftVoterRequest, Listener
+from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
+from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import Event, Operation
 from tautolog.sim.guarantees import Guarantee

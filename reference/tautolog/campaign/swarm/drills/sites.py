@@ -10,23 +10,23 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from tautolog.campaign.checks.tiering import objects_of
 from tautolog.campaign.swarm.operators.topics import creation, deletion
 from tautolog.client.remote_restore import copying, description
 from tautolog.client.remote_restore.bucket import Bucket
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.partition.partition import Partition
-from tautolog.core.protections import Protection
-from tautolog.core.records.record import build, records
 from tautolog.core.remote import claims, keys, restores
 from tautolog.core.remote.place import Place
 from tautolog.core.remote.segments import RemoteSegment
-from tautolog.core.store_calls import StoreFailure, StoreOutcome, StoreRequest
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.store_calls import StoreFailure, StoreOutcome, StoreRequest
+from tautolog.invariants.log.tiering import objects_of
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build, records
 from tautolog.sim import directories
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.link import Destination

@@ -11,11 +11,11 @@ from typing import NoReturn
 
 from tautolog.campaign.swarm.drills.sites import INTERVAL_MS, Site, Sites, Stuck
 from tautolog.core.controller.claims import WATCHED_INTERVALS
-from tautolog.core.protections import Protection
 from tautolog.core.remote import claims, keys
 from tautolog.core.remote.claims import READ_ONLY
 from tautolog.core.remote.tasks import LONGEST_BACKOFF_MS
-from tautolog.core.store_calls import Delete, Get, Put, StoreRequest, Swap
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.store_calls import Delete, Get, Put, StoreRequest, Swap
 from tautolog.sim.choices import Stream
 from tautolog.sim.cluster import CLUSTER_ID
 from tautolog.sim.guarantees import Guarantee

@@ -8,11 +8,11 @@ from typing import Any, ClassVar, Final
 from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Keeper, Subject
 from tautolog.campaign.swarm.operators.operator import Operator, error_of
 from tautolog.core.configs.definitions import Resource, Source
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_configs as replacing
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.list_config_resources import ListConfigResourcesRequest
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_configs as replacing
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.list_config_resources import ListConfigResourcesRequest
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import Script
 

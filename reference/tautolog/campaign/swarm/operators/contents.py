@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tautolog.campaign.swarm.operators.keeper import Change, Keeper, Subject
 from tautolog.campaign.swarm.operators.topics import NO_BROKERS, creation, deletion
-from tautolog.core.errors import ErrorCode
+from tautolog.protocol.errors import ErrorCode
 from tautolog.sim.clients.scripts import Script
 
 

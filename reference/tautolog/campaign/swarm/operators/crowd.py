@@ -15,24 +15,24 @@ import attrs
 from tautolog.campaign.swarm.operators.operator import Scene, error_of
 from tautolog.campaign.swarm.operators.topics import creation, deletion, growth
 from tautolog.campaign.swarm.operators.zombies import Zombies
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.subscription import read_assignment, write_assignment
 from tautolog.core.groups.consumer import patterns
 from tautolog.core.groups.epoch_member import LEFT, LEFT_FOR_A_MOMENT
-from tautolog.core.messages import offset_commit as committing
-from tautolog.core.messages import offset_delete as deleting
-from tautolog.core.messages import streams_group_heartbeat as streams
-from tautolog.core.messages.consumer_group_heartbeat import (
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import offset_commit as committing
+from tautolog.protocol.messages import offset_delete as deleting
+from tautolog.protocol.messages import streams_group_heartbeat as streams
+from tautolog.protocol.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatRequestTopicPartitions,
 )
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
-from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
-from tautolog.core.topic_partition import TopicPartition
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.protocol import Subscription, write_subscription
 from tautolog.sim.clients.scripts import Script

@@ -7,9 +7,9 @@ from typing import Any, Final
 
 from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Keeper, Subject
 from tautolog.campaign.swarm.operators.operator import error_of
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.api_versions import ApiVersionsRequest
-from tautolog.core.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest
+from tautolog.protocol.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
 from tautolog.sim.clients.scripts import Script
 
 _FEATURE: Final = "transaction.version"

@@ -9,24 +9,24 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple
 
 from tautolog.campaign.swarm.operators.operator import Operator, error_of
-from tautolog.core.messages import describe_producers as producers
-from tautolog.core.messages import describe_quorum as quorum
-from tautolog.core.messages import describe_topic_partitions as paging
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.api_versions import ApiVersionsRequest
-from tautolog.core.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-from tautolog.core.messages.describe_cluster import DescribeClusterRequest
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
-from tautolog.core.messages.describe_log_dirs import DescribeLogDirsRequest
-from tautolog.core.messages.describe_transactions import DescribeTransactionsRequest
-from tautolog.core.messages.list_groups import ListGroupsRequest
-from tautolog.core.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
-from tautolog.core.messages.list_transactions import ListTransactionsRequest
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tautolog.core.messages.share_group_describe import ShareGroupDescribeRequest
-from tautolog.core.messages.streams_group_describe import StreamsGroupDescribeRequest
 from tautolog.core.metadata.names import METADATA_TOPIC
+from tautolog.protocol.messages import describe_producers as producers
+from tautolog.protocol.messages import describe_quorum as quorum
+from tautolog.protocol.messages import describe_topic_partitions as paging
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest
+from tautolog.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from tautolog.protocol.messages.describe_cluster import DescribeClusterRequest
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
+from tautolog.protocol.messages.describe_transactions import DescribeTransactionsRequest
+from tautolog.protocol.messages.list_groups import ListGroupsRequest
+from tautolog.protocol.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
+from tautolog.protocol.messages.list_transactions import ListTransactionsRequest
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.messages.share_group_describe import ShareGroupDescribeRequest
+from tautolog.protocol.messages.streams_group_describe import StreamsGroupDescribeRequest
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.link import Failure
 from tautolog.sim.clients.scripts import Script

@@ -18,7 +18,7 @@ import attrs
 from tautolog.campaign.swarm.operators.logins import GUEST
 from tautolog.campaign.swarm.operators.operator import DENIED, UNCERTAIN, Operator, Scene, error_of
 from tautolog.core.channel import TRY_MS
-from tautolog.core.messages._base import Message
+from tautolog.protocol.messages._base import Message
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.link import Failure
 from tautolog.sim.clients.scripts import Script

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from tautolog.campaign.swarm.operators.operator import Asker
-from tautolog.core.messages import alter_user_scram_credentials as credentials
-from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
 from tautolog.core.metadata.acls import CLUSTER_NAME, WILDCARD, Operation, PatternType, Permission, ResourceType
-from tautolog.core.security import scram
+from tautolog.protocol import scram
+from tautolog.protocol.messages import alter_user_scram_credentials as credentials
+from tautolog.protocol.messages.create_acls import AclCreation, CreateAclsRequest
 from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.logins import Login, salted
 from tautolog.sim.clients.process import ClientProcess

@@ -14,24 +14,24 @@ import attrs
 
 from tautolog.campaign.swarm.operators.operator import UNCERTAIN, Operator, Scene, error_of
 from tautolog.campaign.swarm.operators.topics import creation, deletion, growth
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.subscription import write_assignment
-from tautolog.core.messages import consumer_group_heartbeat as consumer
-from tautolog.core.messages import offset_commit as committing
-from tautolog.core.messages import offset_delete as deleting
-from tautolog.core.messages import streams_group_heartbeat as streams
-from tautolog.core.messages import streams_group_topology_description_update as topology
-from tautolog.core.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tautolog.core.messages.share_group_describe import ShareGroupDescribeRequest
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
-from tautolog.core.messages.streams_group_describe import StreamsGroupDescribeRequest
-from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import consumer_group_heartbeat as consumer
+from tautolog.protocol.messages import offset_commit as committing
+from tautolog.protocol.messages import offset_delete as deleting
+from tautolog.protocol.messages import streams_group_heartbeat as streams
+from tautolog.protocol.messages import streams_group_topology_description_update as topology
+from tautolog.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.messages.share_group_describe import ShareGroupDescribeRequest
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from tautolog.protocol.messages.streams_group_describe import StreamsGroupDescribeRequest
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.protocol import Subscription, write_subscription
 from tautolog.sim.clients.scripts import Script

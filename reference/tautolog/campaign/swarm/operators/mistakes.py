@@ -9,59 +9,59 @@ from typing import Any, Final
 from tautolog.campaign.swarm.operators.logins import GUEST
 from tautolog.campaign.swarm.operators.operator import DENIED, Operator, Scene
 from tautolog.campaign.swarm.operators.topics import creation, deletion
-from tautolog.core.errors import ErrorCode as Error
-from tautolog.core.messages import add_raft_voter as voters
-from tautolog.core.messages import alter_replica_log_dirs as dirs
-from tautolog.core.messages import delete_records as deleting
-from tautolog.core.messages import describe_producers as producers
-from tautolog.core.messages import describe_quorum as quorum
-from tautolog.core.messages import describe_topic_partitions as paging
-from tautolog.core.messages import elect_leaders as electing
-from tautolog.core.messages import fetch, list_offsets, produce, share_acknowledge, share_fetch
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages import streams_group_heartbeat as streams
-from tautolog.core.messages import write_txn_markers as markers
-from tautolog.core.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
-from tautolog.core.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
-from tautolog.core.messages.api_versions import ApiVersionsRequest
-from tautolog.core.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-from tautolog.core.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
-from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
-from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
-from tautolog.core.messages.describe_acls import DescribeAclsRequest
-from tautolog.core.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest
-from tautolog.core.messages.describe_cluster import DescribeClusterRequest
-from tautolog.core.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.core.messages.describe_groups import DescribeGroupsRequest
-from tautolog.core.messages.describe_log_dirs import DescribeLogDirsRequest
-from tautolog.core.messages.describe_transactions import DescribeTransactionsRequest
-from tautolog.core.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
-from tautolog.core.messages.end_txn import EndTxnRequest
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.core.messages.leave_group import LeaveGroupRequest, MemberIdentity
-from tautolog.core.messages.list_config_resources import ListConfigResourcesRequest
-from tautolog.core.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
-from tautolog.core.messages.list_transactions import ListTransactionsRequest
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tautolog.core.messages.offset_delete import OffsetDeleteRequest
-from tautolog.core.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
-from tautolog.core.messages.remove_raft_voter import RemoveRaftVoterRequest
-from tautolog.core.messages.sasl_authenticate import SaslAuthenticateRequest
-from tautolog.core.messages.sasl_handshake import SaslHandshakeRequest
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
-from tautolog.core.messages.streams_group_topology_description_update import (
+from tautolog.core.metadata.names import METADATA_TOPIC, OFFSETS_TOPIC
+from tautolog.protocol.errors import ErrorCode as Error
+from tautolog.protocol.messages import add_raft_voter as voters
+from tautolog.protocol.messages import alter_replica_log_dirs as dirs
+from tautolog.protocol.messages import delete_records as deleting
+from tautolog.protocol.messages import describe_producers as producers
+from tautolog.protocol.messages import describe_quorum as quorum
+from tautolog.protocol.messages import describe_topic_partitions as paging
+from tautolog.protocol.messages import elect_leaders as electing
+from tautolog.protocol.messages import fetch, list_offsets, produce, share_acknowledge, share_fetch
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages import streams_group_heartbeat as streams
+from tautolog.protocol.messages import write_txn_markers as markers
+from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
+from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest
+from tautolog.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from tautolog.protocol.messages.create_acls import AclCreation, CreateAclsRequest
+from tautolog.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+from tautolog.protocol.messages.describe_acls import DescribeAclsRequest
+from tautolog.protocol.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest
+from tautolog.protocol.messages.describe_cluster import DescribeClusterRequest
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
+from tautolog.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
+from tautolog.protocol.messages.describe_transactions import DescribeTransactionsRequest
+from tautolog.protocol.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
+from tautolog.protocol.messages.end_txn import EndTxnRequest
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from tautolog.protocol.messages.list_config_resources import ListConfigResourcesRequest
+from tautolog.protocol.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
+from tautolog.protocol.messages.list_transactions import ListTransactionsRequest
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.messages.offset_delete import OffsetDeleteRequest
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
+from tautolog.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
+from tautolog.protocol.messages.sasl_handshake import SaslHandshakeRequest
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from tautolog.protocol.messages.streams_group_topology_description_update import (
     StreamsGroupTopologyDescriptionUpdateRequest,
 )
-from tautolog.core.messages.sync_group import SyncGroupRequest
-from tautolog.core.messages.unregister_broker import UnregisterBrokerRequest
-from tautolog.core.messages.unregister_controller import UnregisterControllerRequest
-from tautolog.core.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
-from tautolog.core.metadata.names import METADATA_TOPIC, OFFSETS_TOPIC
-from tautolog.core.records.record import build
+from tautolog.protocol.messages.sync_group import SyncGroupRequest
+from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
+from tautolog.protocol.messages.unregister_controller import UnregisterControllerRequest
+from tautolog.protocol.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
+from tautolog.protocol.records.record import build
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import Script
 from tautolog.sim.guarantees import Guarantee

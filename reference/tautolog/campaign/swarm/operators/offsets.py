@@ -8,15 +8,15 @@ from typing import Any, ClassVar, Final
 from tautolog.campaign.swarm.operators.contents import Contents
 from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Subject
 from tautolog.campaign.swarm.operators.operator import Operator, error_of
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_share_group_offsets as starting
-from tautolog.core.messages import delete_share_group_offsets as forgetting
-from tautolog.core.messages import describe_share_group_offsets as describing
-from tautolog.core.messages import offset_commit as committing
-from tautolog.core.messages import offset_delete as deleting
-from tautolog.core.messages import offset_fetch as fetching
-from tautolog.core.messages._base import ZERO_UUID
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_share_group_offsets as starting
+from tautolog.protocol.messages import delete_share_group_offsets as forgetting
+from tautolog.protocol.messages import describe_share_group_offsets as describing
+from tautolog.protocol.messages import offset_commit as committing
+from tautolog.protocol.messages import offset_delete as deleting
+from tautolog.protocol.messages import offset_fetch as fetching
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
 from tautolog.sim.clients.scripts import Script
 
 _NO_GROUP: Final = [ErrorCode.GROUP_ID_NOT_FOUND]

@@ -8,10 +8,10 @@ from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
 from tautolog.campaign.swarm.features import Focus
 from tautolog.core import api
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.core.node import CONTROLLERS
+from tautolog.core.runtime.node import CONTROLLERS
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.link import Destination, Failure
 from tautolog.sim.clients.logins import Login

@@ -13,15 +13,15 @@ import attrs
 from tautolog.campaign.swarm.operators.operator import Scene, error_of
 from tautolog.campaign.swarm.operators.topics import deletion
 from tautolog.campaign.swarm.operators.zombies import Zombies
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import delete_records as deleting
-from tautolog.core.messages import offset_for_leader_epoch as epochs
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.metadata.image import Topic
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import delete_records as deleting
+from tautolog.protocol.messages import offset_for_leader_epoch as epochs
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.link import Failure
 from tautolog.sim.clients.scripts import Script

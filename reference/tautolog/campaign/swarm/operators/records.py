@@ -9,16 +9,16 @@ from typing import Any, Final, NamedTuple
 from tautolog.campaign.swarm.operators.contents import Contents
 from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Subject
 from tautolog.campaign.swarm.operators.operator import error_of
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import delete_records as deleting
-from tautolog.core.messages import offset_for_leader_epoch as epochs
-from tautolog.core.messages._base import ZERO_UUID, Buffer
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.records.batch import batches, check, parse, stamp
-from tautolog.core.records.codecs import Codec, packed
-from tautolog.core.records.record import Record, build, records
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import delete_records as deleting
+from tautolog.protocol.messages import offset_for_leader_epoch as epochs
+from tautolog.protocol.messages._base import ZERO_UUID, Buffer
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.batch import batches, check, parse, stamp
+from tautolog.protocol.records.codecs import Codec, packed
+from tautolog.protocol.records.record import Record, build, records
 from tautolog.sim.clients.scripts import Script
 
 LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL, LATEST_TIERED = -1, -2, -3, -4, -5

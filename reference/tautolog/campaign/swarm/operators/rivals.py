@@ -10,11 +10,11 @@ from typing import Final
 
 from tautolog.campaign.swarm.operators.operator import Operator
 from tautolog.campaign.swarm.operators.topics import NO_BROKERS, creation, deletion, growth
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages.allocate_producer_ids import AllocateProducerIdsRequest
-from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
-from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
 from tautolog.core.metadata.acls import WILDCARD, Acl, Operation, PatternType, Permission, ResourceType
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest
+from tautolog.protocol.messages.create_acls import AclCreation, CreateAclsRequest
+from tautolog.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
 from tautolog.sim.clients.scripts import Script
 
 _EVERY_MS: Final = 500

@@ -8,19 +8,19 @@ from typing import Any, ClassVar, Final
 from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Keeper, Subject
 from tautolog.campaign.swarm.operators.logins import PASSWORD, TENANTS, upsertion
 from tautolog.campaign.swarm.operators.operator import Asker, error_of
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_client_quotas as limiting
-from tautolog.core.messages import alter_user_scram_credentials as credentials
-from tautolog.core.messages.create_acls import AclCreation, CreateAclsRequest
-from tautolog.core.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
-from tautolog.core.messages.describe_acls import DescribeAclsRequest
-from tautolog.core.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest
-from tautolog.core.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.metadata.acls import ANY, MATCH, Acl, Operation, PatternType, Permission, ResourceType
 from tautolog.core.quotas import CLIENT_ID, CONNECTIONS, CONSUMED, IP, PRODUCED, REQUESTS, USER
-from tautolog.core.security import scram
+from tautolog.protocol import scram
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_client_quotas as limiting
+from tautolog.protocol.messages import alter_user_scram_credentials as credentials
+from tautolog.protocol.messages.create_acls import AclCreation, CreateAclsRequest
+from tautolog.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
+from tautolog.protocol.messages.describe_acls import DescribeAclsRequest
+from tautolog.protocol.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest
+from tautolog.protocol.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.sim.clients.link import Failure
 from tautolog.sim.clients.logins import Login
 from tautolog.sim.clients.process import LOGIN_REFUSED

@@ -17,28 +17,28 @@ from tautolog.campaign.swarm.operators.operator import Scene, error_of
 from tautolog.campaign.swarm.operators.transactors import Transactors
 from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.journal import coordinator_of
 from tautolog.core.groups.epoch_member import LEFT
-from tautolog.core.journal import coordinator_of
-from tautolog.core.messages import alter_share_group_offsets as starting
-from tautolog.core.messages import delete_share_group_offsets as forgetting
-from tautolog.core.messages import incremental_alter_configs as configuring
-from tautolog.core.messages import initialize_share_group_state as initializing
-from tautolog.core.messages import read_share_group_state as reading
-from tautolog.core.messages import share_acknowledge as acknowledging
-from tautolog.core.messages import share_fetch as fetching
-from tautolog.core.messages import write_share_group_state as writing
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
-from tautolog.core.records.record import build
 from tautolog.core.share.batches import NO_OFFSET, name_of
 from tautolog.core.share.in_flight import Answer
 from tautolog.core.share.records import Key
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_share_group_offsets as starting
+from tautolog.protocol.messages import delete_share_group_offsets as forgetting
+from tautolog.protocol.messages import incremental_alter_configs as configuring
+from tautolog.protocol.messages import initialize_share_group_state as initializing
+from tautolog.protocol.messages import read_share_group_state as reading
+from tautolog.protocol.messages import share_acknowledge as acknowledging
+from tautolog.protocol.messages import share_fetch as fetching
+from tautolog.protocol.messages import write_share_group_state as writing
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from tautolog.protocol.records.record import build
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import Script
 

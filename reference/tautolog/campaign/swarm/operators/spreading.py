@@ -1,6 +1,6 @@
 """Creates topics while a broker is away, so that the controller has partitions to move back, and disturbs these moves.
 
-This operator has no model. `campaign/checks/spreading.py` looks at each move.
+This operator has no model. `invariants/cluster/spreading.py` looks at each move.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from tautolog.campaign.swarm.operators.configs import DELETE, SET
 from tautolog.campaign.swarm.operators.operator import Operator
 from tautolog.campaign.swarm.operators.topics import NO_BROKERS, creation, deletion, growth, move
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.metadata import cordons, displaced
 from tautolog.core.metadata.image import Image, Topic
-from tautolog.core.records.record import build
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import build
 from tautolog.sim.clients.scripts import Script
 
 _MOST_TOPICS: Final = 2

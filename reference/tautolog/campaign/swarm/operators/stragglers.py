@@ -9,15 +9,15 @@ from typing import Any, Final
 
 from tautolog.campaign.swarm.operators.operator import Operator, error_of
 from tautolog.core.broker import Broker
-from tautolog.core.messages import alter_partition as proposing
-from tautolog.core.messages import begin_quorum_epoch as beginning
-from tautolog.core.messages import end_quorum_epoch as ending
-from tautolog.core.messages import vote
-from tautolog.core.messages.allocate_producer_ids import AllocateProducerIdsRequest
-from tautolog.core.messages.broker_heartbeat import BrokerHeartbeatRequest
-from tautolog.core.messages.broker_registration import BrokerRegistrationRequest
-from tautolog.core.messages.fetch import FetchRequest, ReplicaState
 from tautolog.core.quorum.member import TOPIC
+from tautolog.protocol.messages import alter_partition as proposing
+from tautolog.protocol.messages import begin_quorum_epoch as beginning
+from tautolog.protocol.messages import end_quorum_epoch as ending
+from tautolog.protocol.messages import vote
+from tautolog.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest
+from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
+from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest
+from tautolog.protocol.messages.fetch import FetchRequest, ReplicaState
 from tautolog.sim.clients.scripts import Script
 from tautolog.sim.guarantees import Guarantee
 

@@ -12,14 +12,14 @@ from tautolog.campaign.swarm.operators.operator import Operator
 from tautolog.campaign.swarm.operators.topics import creation, deletion, move
 from tautolog.campaign.swarm.tiering import tiered_configs
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.messages import delete_records as deleting
-from tautolog.core.messages import incremental_alter_configs as altering
-from tautolog.core.messages import offset_for_leader_epoch as epochs
-from tautolog.core.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.core.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.core.partition.partition import Partition
-from tautolog.core.records.record import Record, build
+from tautolog.protocol.messages import delete_records as deleting
+from tautolog.protocol.messages import incremental_alter_configs as altering
+from tautolog.protocol.messages import offset_for_leader_epoch as epochs
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.record import Record, build
 from tautolog.sim.clients.scripts import Script
 from tautolog.sim.scheduler import EPOCH_WALL_MS
 

@@ -9,14 +9,14 @@ from tautolog.campaign.swarm.operators import configs
 from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Keeper, Subject
 from tautolog.campaign.swarm.operators.operator import error_of
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import alter_partition_reassignments as moving
-from tautolog.core.messages import create_partitions as growing
-from tautolog.core.messages import create_topics as creating
-from tautolog.core.messages import elect_leaders as electing
-from tautolog.core.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
-from tautolog.core.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
-from tautolog.core.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_partition_reassignments as moving
+from tautolog.protocol.messages import create_partitions as growing
+from tautolog.protocol.messages import create_topics as creating
+from tautolog.protocol.messages import elect_leaders as electing
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+from tautolog.protocol.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.sim.clients.scripts import Script
 
 NO_BROKERS: Final = (ErrorCode.INVALID_REPLICATION_FACTOR, ErrorCode.INVALID_REPLICA_ASSIGNMENT)

@@ -6,15 +6,15 @@ from typing import Any, Final
 
 from tautolog.campaign.swarm.operators.offsets import fetch_offsets
 from tautolog.campaign.swarm.operators.operator import TRANSACTION, Operator, Scene, error_of
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import txn_offset_commit as committing
-from tautolog.core.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
-from tautolog.core.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
-from tautolog.core.messages.describe_transactions import DescribeTransactionsRequest
-from tautolog.core.messages.end_txn import EndTxnRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.list_transactions import ListTransactionsRequest
 from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import txn_offset_commit as committing
+from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
+from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
+from tautolog.protocol.messages.describe_transactions import DescribeTransactionsRequest
+from tautolog.protocol.messages.end_txn import EndTxnRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.list_transactions import ListTransactionsRequest
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import Script
 from tautolog.sim.guarantees import Guarantee

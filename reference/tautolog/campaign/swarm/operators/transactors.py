@@ -15,20 +15,24 @@ from tautolog.campaign.swarm.operators.offsets import fetch_offsets
 from tautolog.campaign.swarm.operators.operator import Scene, error_of
 from tautolog.campaign.swarm.operators.topics import creation, deletion
 from tautolog.campaign.swarm.operators.zombies import Zombies
-from tautolog.core.errors import ErrorCode
-from tautolog.core.messages import offset_commit as plain
-from tautolog.core.messages import offset_delete as deleting
-from tautolog.core.messages import txn_offset_commit as committing
-from tautolog.core.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
-from tautolog.core.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
-from tautolog.core.messages.delete_groups import DeleteGroupsRequest
-from tautolog.core.messages.end_txn import EndTxnRequest
-from tautolog.core.messages.init_producer_id import InitProducerIdRequest
-from tautolog.core.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.core.messages.write_txn_markers import WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
 from tautolog.core.transactions import transaction
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import offset_commit as plain
+from tautolog.protocol.messages import offset_delete as deleting
+from tautolog.protocol.messages import txn_offset_commit as committing
+from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
+from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.end_txn import EndTxnRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages.write_txn_markers import (
+    WritableTxnMarker,
+    WritableTxnMarkerTopic,
+    WriteTxnMarkersRequest,
+)
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import Script
 

@@ -15,16 +15,16 @@ import attrs
 from tautolog.campaign.swarm.features import Focus
 from tautolog.campaign.swarm.operators.operator import Operator, Scene
 from tautolog.campaign.swarm.operators.topics import creation
-from tautolog.core.journal import coordinator_of
-from tautolog.core.messages import alter_partition_reassignments as moving
-from tautolog.core.messages._base import Message
-from tautolog.core.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
+from tautolog.core.coordinator.journal import coordinator_of
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.partition.partition import Partition
-from tautolog.core.records.batch import parse
-from tautolog.core.records.codecs import Codec, packed
-from tautolog.core.records.record import build
+from tautolog.protocol.messages import alter_partition_reassignments as moving
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.codecs import Codec, packed
+from tautolog.protocol.records.record import build
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.link import Destination
 from tautolog.sim.clients.scripts import Ask, Script

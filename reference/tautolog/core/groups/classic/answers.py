@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.members import Member
-from tautolog.core.messages.join_group import JoinGroupResponse, JoinGroupResponseMember
-from tautolog.core.messages.sync_group import SyncGroupResponse
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.join_group import JoinGroupResponse, JoinGroupResponseMember
+from tautolog.protocol.messages.sync_group import SyncGroupResponse
 
 CHANGES = Part.GROUPS
 

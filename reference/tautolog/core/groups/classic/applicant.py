@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tautolog.core.groups.classic.members import Parked
 from tautolog.core.groups.records import too_long
-from tautolog.core.messages.join_group import JoinGroupRequest
-from tautolog.core.node import Peer, Request
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages.join_group import JoinGroupRequest
 
 CHANGES = Part.GROUPS
 

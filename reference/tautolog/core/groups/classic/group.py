@@ -19,13 +19,13 @@ from __future__ import annotations
 from enum import Enum
 from typing import ClassVar, Final
 
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.members import Member
 from tautolog.core.groups.classic.subscription import owned_by, read_assignment, topics_of
 from tautolog.core.groups.group import CONSUMER, LAST_EPOCH, Group, Protocols
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.reloading import Part
-from tautolog.core.timers import Timer
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.timers import Timer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.errors import RecordsError
 
 CHANGES = Part.GROUPS
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 from typing import cast
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.journal import Journal
 from tautolog.core.groups.classic.answers import in_version, join_refused, joined
 from tautolog.core.groups.classic.applicant import Applicant
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
@@ -31,12 +31,12 @@ from tautolog.core.groups.records import group_key, too_long
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.groups.table import Groups
-from tautolog.core.journal import Journal
-from tautolog.core.messages.join_group import JoinGroupRequest, JoinGroupResponse
-from tautolog.core.node import Peer, Request
-from tautolog.core.records.record import Pair
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupResponse
+from tautolog.protocol.records.record import Pair
 
 CHANGES = Part.GROUPS
 

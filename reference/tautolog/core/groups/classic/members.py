@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Container
 
 from tautolog.core.groups.group import Protocols
-from tautolog.core.node import Token
-from tautolog.core.reloading import Part
-from tautolog.core.timers import Timer
+from tautolog.core.runtime.node import Token
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.timers import Timer
 
 CHANGES = Part.GROUPS
 

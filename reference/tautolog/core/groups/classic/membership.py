@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import cast
 
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.journal import TOO_LARGE, Journal
 from tautolog.core.groups.classic.answers import sync_refused, synchronized
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.members import Parked
@@ -19,13 +19,13 @@ from tautolog.core.groups.consumer.classic_members import ClassicMembers
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.records import group_key
 from tautolog.core.groups.table import Groups
-from tautolog.core.journal import TOO_LARGE, Journal
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.leave_group import LeaveGroupResponse, MemberIdentity, MemberResponse
-from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupResponse
-from tautolog.core.node import Request
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
+from tautolog.core.runtime.node import Request
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.leave_group import LeaveGroupResponse, MemberIdentity, MemberResponse
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
 CHANGES = Part.GROUPS
 

@@ -15,23 +15,23 @@ from __future__ import annotations
 
 from typing import Final
 
-from tautolog.core.backlog import RETRY_MS, Attempt, Backlog
+from tautolog.common.steps import RECORD
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.backlog import RETRY_MS, Attempt, Backlog
+from tautolog.core.coordinator.journal import Journal
 from tautolog.core.groups.classic.answers import in_version, join_refused, joined, sync_refused, synchronized
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.members import Member, Parked
 from tautolog.core.groups.classic.records import group_value
 from tautolog.core.groups.records import group_key
-from tautolog.core.journal import Journal
-from tautolog.core.messages.join_group import JoinGroupResponse
-from tautolog.core.messages.sync_group import SyncGroupResponse
-from tautolog.core.protections import Protection
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.situations import Situation
-from tautolog.core.slices import RECORD
-from tautolog.core.timers import Action, Timer
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.timers import Action, Timer
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.join_group import JoinGroupResponse
+from tautolog.protocol.messages.sync_group import SyncGroupResponse
 
 CHANGES = Part.GROUPS
 

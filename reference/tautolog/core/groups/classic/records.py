@@ -12,9 +12,9 @@ from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.members import Member
 from tautolog.core.groups.reader import Reader
 from tautolog.core.groups.records import pack_string
-from tautolog.core.messages._base import Buffer
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.errors import RecordsError
 
 CHANGES = Part.GROUPS
 

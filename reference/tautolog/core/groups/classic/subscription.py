@@ -12,8 +12,8 @@ from typing import Final
 
 from tautolog.core.groups.reader import Reader
 from tautolog.core.groups.records import pack_string
-from tautolog.core.reloading import Part
-from tautolog.core.topic_partition import TopicPartition, by_topic_name
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
 
 CHANGES = Part.GROUPS
 

@@ -8,7 +8,6 @@ is its generation.
 from __future__ import annotations
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
 from tautolog.core.groups.classic.answers import join_refused, sync_refused
 from tautolog.core.groups.classic.applicant import Applicant
 from tautolog.core.groups.classic.subscription import owned_by, topics_of
@@ -18,12 +17,13 @@ from tautolog.core.groups.consumer.heartbeats import Heartbeats
 from tautolog.core.groups.epoch_member import MemberState
 from tautolog.core.groups.group import CONSUMER
 from tautolog.core.groups.heartbeat_steps import Refused
-from tautolog.core.messages.heartbeat import HeartbeatRequest
-from tautolog.core.messages.join_group import JoinGroupResponse
-from tautolog.core.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.join_group import JoinGroupResponse
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupResponse
+from tautolog.protocol.records.errors import RecordsError
 
 CHANGES = Part.GROUPS
 

@@ -27,10 +27,10 @@ from tautolog.core.groups.epoch_member import Assignment, ClassicMember, Subscri
 from tautolog.core.groups.group import CONSUMER, LAST_EPOCH
 from tautolog.core.groups.records import group_key
 from tautolog.core.metadata.image import Image
-from tautolog.core.protections import Protection
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.reloading import Part
-from tautolog.core.topic_partition import TopicIdPartition, TopicPartition
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.topic_partition import TopicIdPartition, TopicPartition
 
 CHANGES = Part.GROUPS
 

@@ -18,11 +18,11 @@ from tautolog.core.groups.epoch_member import Subscription
 from tautolog.core.groups.epoch_records import EpochKey, Kind
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import CONSUMER
-from tautolog.core.messages._base import Buffer
-from tautolog.core.node import MayUse
-from tautolog.core.protections import Protection
-from tautolog.core.records.record import Pair
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.node import MayUse
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.record import Pair
 
 CHANGES = Part.GROUPS
 

@@ -10,7 +10,7 @@ from base64 import urlsafe_b64encode
 from typing import Final, cast
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.journal import TOO_LARGE, Journal
 from tautolog.core.groups.assignors import ASSIGNORS, Readers, Target
 from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.rebalances import Rebalances
@@ -26,18 +26,18 @@ from tautolog.core.groups.heartbeat_steps import JOINING, Configs, Refused
 from tautolog.core.groups.records import group_key, too_long
 from tautolog.core.groups.sessions import Sessions
 from tautolog.core.groups.table import Groups
-from tautolog.core.journal import TOO_LARGE, Journal
-from tautolog.core.messages import consumer_group_heartbeat as messages
-from tautolog.core.messages.consumer_group_heartbeat import (
+from tautolog.core.metadata.publisher import Changes, Metadata
+from tautolog.core.runtime.node import MayUse, Peer, Request
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import consumer_group_heartbeat as messages
+from tautolog.protocol.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,
 )
-from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.node import MayUse, Peer, Request
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

@@ -10,9 +10,9 @@ from collections.abc import Generator, Iterable
 from functools import lru_cache
 from typing import Any, Final
 
-from tautolog.core.backlog import at_once
-from tautolog.core.reloading import Part
-from tautolog.core.slices import RECORD
+from tautolog.common.steps import RECORD
+from tautolog.core.coordinator.backlog import at_once
+from tautolog.core.runtime.reloading import Part
 
 CHANGES = Part.GROUPS
 

@@ -33,12 +33,12 @@ from tautolog.core.groups.epoch_records import (
     write_topic_partitions,
 )
 from tautolog.core.groups.reader import Reader
-from tautolog.core.messages._base import Buffer
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.record import Pair
-from tautolog.core.records.varint import write_compact_bytes, write_compact_string, write_unsigned
-from tautolog.core.reloading import Part
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import Pair
+from tautolog.protocol.records.varint import write_compact_bytes, write_compact_string, write_unsigned
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

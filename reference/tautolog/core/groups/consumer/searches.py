@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from tautolog.core.groups.consumer import patterns
-from tautolog.core.reloading import Part
-from tautolog.core.slices import Job, Slices, Work
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.slices import Job, Slices, Work
 
 CHANGES = Part.GROUPS
 

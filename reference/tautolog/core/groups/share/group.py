@@ -19,9 +19,9 @@ from tautolog.core.groups.epoch_member import NOTHING, Assignment
 from tautolog.core.groups.epoch_records import EpochKey, Kind
 from tautolog.core.groups.share import records as share_records
 from tautolog.core.groups.share.partitions import SharePartitions
-from tautolog.core.messages._base import Buffer
-from tautolog.core.protections import Protection
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages._base import Buffer
 
 CHANGES = Part.GROUPS
 

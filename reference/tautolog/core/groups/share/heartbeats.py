@@ -16,9 +16,11 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import cast
 
-from tautolog.core.backlog import Attempt, Backlog
+from tautolog.common.steps import ENTRY, RECORD
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.backlog import Attempt, Backlog
+from tautolog.core.coordinator.journal import Journal
+from tautolog.core.coordinator.partitioned import unlink
 from tautolog.core.groups.assignors import Readers, Target, assign_shared
 from tautolog.core.groups.epoch_member import LEFT, NOTHING, Subscription, by_topic
 from tautolog.core.groups.heartbeat_steps import JOINING, Configs, HeartbeatSteps, Refused
@@ -28,21 +30,19 @@ from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.share.partitions import SharePartitions
 from tautolog.core.groups.share.states import Errors, ShareStates
 from tautolog.core.groups.table import Groups
-from tautolog.core.journal import Journal
-from tautolog.core.messages.share_group_heartbeat import (
+from tautolog.core.metadata import names as topic_names
+from tautolog.core.metadata.publisher import Changes, Metadata
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.share_group_heartbeat import (
     Assignment,
     ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse,
     TopicPartitions,
 )
-from tautolog.core.metadata import names as topic_names
-from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.node import Peer, Request
-from tautolog.core.partitioned import unlink
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.slices import ENTRY, RECORD
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

@@ -12,25 +12,25 @@ from functools import partial
 from typing import Final, NamedTuple, TypeAlias, cast
 
 from tautolog.core.channel import BrokerChannel
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.journal import Journal
 from tautolog.core.groups.epoch_member import by_topic
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.share.heartbeats import ShareHeartbeats
 from tautolog.core.groups.share.states import Errors, ShareStates, Summaries
 from tautolog.core.groups.table import Groups
-from tautolog.core.journal import Journal
-from tautolog.core.messages import api_keys
-from tautolog.core.messages.list_offsets import (
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.runtime.node import Answer, Outcome
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.share.batches import NO_OFFSET
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.list_offsets import (
     ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.node import Answer, Outcome
-from tautolog.core.reloading import Part
-from tautolog.core.share.batches import NO_OFFSET
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

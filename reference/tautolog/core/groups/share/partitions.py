@@ -14,9 +14,9 @@ from collections.abc import Set as AbstractSet
 from typing import Final, NamedTuple
 
 from tautolog.core.metadata.image import Topic
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
 from tautolog.core.share.batches import NO_OFFSET
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

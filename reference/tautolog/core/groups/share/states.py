@@ -11,19 +11,19 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final, TypeAlias
 
-from tautolog.core.errors import ErrorCode
-from tautolog.core.journal import Journal
-from tautolog.core.messages import api_keys
-from tautolog.core.messages import delete_share_group_state as deleting
-from tautolog.core.messages import initialize_share_group_state as initializing
-from tautolog.core.messages import read_share_group_state_summary as reading
-from tautolog.core.messages._base import Message
+from tautolog.core.coordinator.journal import Journal
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
-from tautolog.core.reloading import Part
+from tautolog.core.runtime.reloading import Part
 from tautolog.core.share.records import Key
 from tautolog.core.share.states import States
 from tautolog.core.topic_creation import TopicCreation
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages import delete_share_group_state as deleting
+from tautolog.protocol.messages import initialize_share_group_state as initializing
+from tautolog.protocol.messages import read_share_group_state_summary as reading
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

@@ -13,19 +13,19 @@ from collections.abc import Set as AbstractSet
 from functools import partial
 from typing import ClassVar, Final
 
+from tautolog.core.coordinator.partitioned import unlink
 from tautolog.core.groups.epoch_member import Assignment, Subscription
 from tautolog.core.groups.epoch_records import EpochKey, Kind
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.streams import records as streams_records
 from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, in_role, task
 from tautolog.core.groups.streams.topology import Configured, inputs, required
-from tautolog.core.messages._base import Buffer
-from tautolog.core.messages.streams_group_heartbeat import TaskOffset, Topology
-from tautolog.core.messages.streams_group_topology_description_update import TopologyDescription
-from tautolog.core.partitioned import unlink
-from tautolog.core.protections import Protection
-from tautolog.core.reloading import Part
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.streams_group_heartbeat import TaskOffset, Topology
+from tautolog.protocol.messages.streams_group_topology_description_update import TopologyDescription
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, cast
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import ErrorCode
+from tautolog.core.coordinator.journal import Journal
 from tautolog.core.groups.assignors import Readers, Target
 from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.rebalances import Rebalances
@@ -34,23 +34,23 @@ from tautolog.core.groups.streams.tasks import (
 )
 from tautolog.core.groups.streams.topology import StatusCode
 from tautolog.core.groups.table import Groups
-from tautolog.core.journal import Journal
-from tautolog.core.messages import streams_group_heartbeat as messages
-from tautolog.core.messages.streams_group_heartbeat import (
+from tautolog.core.metadata.publisher import Changes, Metadata
+from tautolog.core.runtime.node import MayUse, Peer, Request
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.topic_creation import TopicCreation
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import streams_group_heartbeat as messages
+from tautolog.protocol.messages.streams_group_heartbeat import (
     Status,
     StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse,
     Topology,
 )
-from tautolog.core.messages.streams_group_topology_description_update import (
+from tautolog.protocol.messages.streams_group_topology_description_update import (
     StreamsGroupTopologyDescriptionUpdateRequest,
 )
-from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.node import MayUse, Peer, Request
-from tautolog.core.reloading import Part
-from tautolog.core.runtime import Runtime
-from tautolog.core.topic_creation import TopicCreation
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

@@ -22,15 +22,21 @@ from tautolog.core.groups.epoch_records import EpochKey, Kind, encode_key
 from tautolog.core.groups.reader import Reader, answerable
 from tautolog.core.groups.streams import topology as streams_topology
 from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, by_subtopology, task, tasks_in
-from tautolog.core.messages._base import Buffer
-from tautolog.core.messages.streams_group_heartbeat import CopartitionGroup, KeyValue, Subtopology, TopicInfo, Topology
-from tautolog.core.node import Address
-from tautolog.core.records import fields
-from tautolog.core.records.errors import RecordsError
-from tautolog.core.records.fields import INT8, INT16, INT32, INT32S, INT64, UINT16, Layout
-from tautolog.core.records.record import Pair
-from tautolog.core.reloading import Part
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.node import Address
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.streams_group_heartbeat import (
+    CopartitionGroup,
+    KeyValue,
+    Subtopology,
+    TopicInfo,
+    Topology,
+)
+from tautolog.protocol.records import fields
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.fields import INT8, INT16, INT32, INT32S, INT64, UINT16, Layout
+from tautolog.protocol.records.record import Pair
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

@@ -22,8 +22,8 @@ from typing import Any, Final, NamedTuple
 
 from tautolog.core.groups.assignors import Target
 from tautolog.core.groups.epoch_member import by_topic
-from tautolog.core.reloading import Part
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

@@ -13,12 +13,12 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from tautolog.core.groups.streams.tasks import task
-from tautolog.core.messages.create_topics import CreatableTopic, CreatableTopicConfig
-from tautolog.core.messages.streams_group_heartbeat import Subtopology, TopicInfo, Topology
 from tautolog.core.metadata import names
 from tautolog.core.metadata.image import Topic
-from tautolog.core.reloading import Part
-from tautolog.core.topic_partition import TopicIdPartition
+from tautolog.core.runtime.reloading import Part
+from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig
+from tautolog.protocol.messages.streams_group_heartbeat import Subtopology, TopicInfo, Topology
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 

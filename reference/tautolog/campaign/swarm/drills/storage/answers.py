@@ -6,15 +6,15 @@ from collections.abc import Mapping
 from copy import copy
 from typing import NamedTuple
 
-from tautolog.campaign.checks.logs import Entries, Entry
 from tautolog.campaign.swarm.drills.storage.drill import fail
 from tautolog.campaign.swarm.drills.storage.history import History, newest_ms
-from tautolog.core.errors import ErrorCode
 from tautolog.core.log.log import Log
 from tautolog.core.log.producers import ProducerBatch
-from tautolog.core.messages._base import Buffer
-from tautolog.core.records.batch import MAX_SEQUENCE
-from tautolog.core.records.control import ControlType, EndMarker
+from tautolog.invariants.logs import Entries, Entry
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import MAX_SEQUENCE
+from tautolog.protocol.records.control import ControlType, EndMarker
 from tautolog.sim.guarantees import Guarantee
 
 _IN_FLIGHT = 5

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from tautolog.campaign.swarm.drills.storage.drill import Drill, fail
-from tautolog.net.directory import Identity, Refused, claim, joined, kept_data, stopped_cleanly
+from tautolog.net.disk.directory import Identity, Refused, claim, joined, kept_data, stopped_cleanly
 from tautolog.sim.disk import ROOT
 from tautolog.sim.guarantees import Guarantee
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import ClassVar, Final, NoReturn
 
-from tautolog.core.ports import StorageError
+from tautolog.core.runtime.ports import StorageError
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import Operation, SimDisk
 from tautolog.sim.guarantees import Guarantee

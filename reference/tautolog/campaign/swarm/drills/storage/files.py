@@ -14,10 +14,10 @@ from typing import Final
 from unittest.mock import patch
 
 from tautolog.campaign.swarm.drills.storage.drill import Drill, fail
-from tautolog.core.node import METADATA_FOLDER, Durable, Effect, Synced
-from tautolog.core.ports import SyncFailed
-from tautolog.net import storage
-from tautolog.net.durability import Durability, RunningSync, Series
+from tautolog.core.runtime.node import METADATA_FOLDER, Durable, Effect, Synced
+from tautolog.core.runtime.ports import SyncFailed
+from tautolog.net.disk import storage
+from tautolog.net.server.durability import Durability, RunningSync, Series
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import ROOT
 from tautolog.sim.guarantees import Guarantee

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from tautolog.campaign.checks.logs import Entries, Entry
-from tautolog.core.messages._base import Buffer
-from tautolog.core.records.batch import MAX_SEQUENCE, assign, parse, stamp
-from tautolog.core.records.codecs import Codec, packed
-from tautolog.core.records.control import ControlType, EndMarker, build_end_marker
-from tautolog.core.records.record import Record, build
+from tautolog.invariants.logs import Entries, Entry
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import MAX_SEQUENCE, assign, parse, stamp
+from tautolog.protocol.records.codecs import Codec, packed
+from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker
+from tautolog.protocol.records.record import Record, build
 from tautolog.sim.choices import Stream
 
 IDEMPOTENT: Final = 0

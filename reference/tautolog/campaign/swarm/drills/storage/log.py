@@ -17,7 +17,6 @@ from itertools import count, islice
 from typing import Final
 from unittest.mock import patch
 
-from tautolog.campaign.checks.logs import Entries, Entry
 from tautolog.campaign.swarm.drills.storage import answers
 from tautolog.campaign.swarm.drills.storage.drill import Drill, fail
 from tautolog.campaign.swarm.drills.storage.history import IDEMPOTENT, History, newest_ms
@@ -28,12 +27,13 @@ from tautolog.core.log.dropping import StillThere
 from tautolog.core.log.log import Log
 from tautolog.core.log.segment import INDEX, LOG, SNAPSHOT, TIMEINDEX
 from tautolog.core.log.work import RecoveryWork
-from tautolog.core.messages._base import Buffer
-from tautolog.core.ports import Instant
-from tautolog.core.records.batch import Batch, batches
-from tautolog.core.records.timestamps import mend
-from tautolog.core.timers import Action
-from tautolog.net.directory import sync_folder
+from tautolog.core.runtime.ports import Instant
+from tautolog.core.runtime.timers import Action
+from tautolog.invariants.logs import Entries, Entry
+from tautolog.net.disk.directory import sync_folder
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import Batch, batches
+from tautolog.protocol.records.timestamps import mend
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import ROOT, Event, Operation, Sync
 from tautolog.sim.guarantees import Guarantee

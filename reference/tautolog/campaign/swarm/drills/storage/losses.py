@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from tautolog.campaign.checks.logs import Entries, Entry
 from tautolog.campaign.swarm.drills.storage.drill import fail
 from tautolog.campaign.swarm.drills.storage.history import History
 from tautolog.core.log.log import Log
-from tautolog.core.records.batch import check
-from tautolog.core.records.record import Record
+from tautolog.invariants.logs import Entries, Entry
+from tautolog.protocol.records.batch import check
+from tautolog.protocol.records.record import Record
 from tautolog.sim.guarantees import Guarantee
 
 

@@ -1,0 +1,78 @@
+"""`tautolog user`: add, list and delete the SCRAM users of a Kafka cluster."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+from tautolog.cli import printing
+from tautolog.cli.errors import Usage
+from tautolog.cli.remote import cluster_options
+from tautolog.client import lines
+from tautolog.client.admin import users
+from tautolog.client.cluster import Cluster
+from tautolog.client.link import CHANGE_MS, connect
+from tautolog.protocol import scram
+
+
+@click.group()
+def user() -> None:
+    """Add, list and delete users."""
+
+
+@user.command()
+@click.argument("name")
+@click.option("--mechanism", type=click.Choice(list(scram.BY_NAME)), help="Allow only this mechanism.  [default: both]")
+@click.option(
+    "--iterations",
+    type=click.IntRange(scram.ITERATIONS[0], scram.ITERATIONS[-1]),
+    default=scram.ITERATIONS[0],
+    show_default=True,
+    help="More iterations make it slower to guess the password from a stolen disk.",
+)
+@cluster_options
+def add(name: str, *, cluster: Cluster, mechanism: str | None, iterations: int) -> None:
+    """Add the user NAME, or replace its password.
+
+    The command asks for the password. If standard input is no terminal, its first line is the password.
+    """
+    if not name or not name.isprintable():
+        raise Usage(f"{name!r} is no name for a user: use printable characters")
+    password = read_password()
+    with connect(cluster, CHANGE_MS) as link:
+        existed = users.set_password(link, name, password, [mechanism] if mechanism else scram.BY_NAME, iterations)
+    printing.line(f"changed the password of user {name}" if existed else f"added user {name}")
+
+
+@user.command("list")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@cluster_options
+def list_users(*, cluster: Cluster, as_json: bool) -> None:
+    """List the users with their mechanisms."""
+    with connect(cluster, CHANGE_MS) as link:
+        listed = sorted(users.by_name(link).items())
+    if as_json:
+        printing.show_json([{"name": name, "iterations": found} for name, found in listed])
+    else:
+        printing.show(("user", "mechanisms"), [(name, sorted(found)) for name, found in listed])
+
+
+@user.command()
+@click.argument("name")
+@cluster_options
+def delete(name: str, *, cluster: Cluster) -> None:
+    """Delete the user NAME. Its open connections last until their logins expire."""
+    with connect(cluster, CHANGE_MS) as link:
+        users.delete(link, name)
+    printing.line(f"deleted user {name}")
+
+
+def read_password() -> bytes:
+    """Read the password. There is no option for it, because all users of a machine can see a command line."""
+    if sys.stdin.isatty():
+        return str(click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True)).encode()
+    _, password = next(lines.of_data(sys.stdin.buffer, printing.problem), (0, b""))
+    if not password:
+        raise Usage("the password is empty: write it to standard input, or run the command in a terminal")
+    return password

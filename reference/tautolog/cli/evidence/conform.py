@@ -1,0 +1,55 @@
+"""`tautolog conform`: checks whether a recorded trace is a behaviour of a model."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import click
+
+from tautolog.cli import option_types, printing
+from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
+from tautolog.cli.evidence.models import load_model
+from tautolog.cli.printing import count
+
+
+@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.argument("trace", metavar="TRACE", type=option_types.Path(path_type=Path))
+@click.option("--model", metavar="MODEL", help="Use this model instead of the one in the trace.")
+@click.option("--without", multiple=True, metavar="FIX", help="Remove a fix from the model. May be repeated.")
+def conform(trace: Path, *, model: str | None, without: tuple[str, ...]) -> int:
+    """Check whether TRACE is a behaviour of its model.
+
+    Exit codes: 0 it is, 1 it is not, 2 the trace ends early or there are too many possible states.
+    """
+    from tautolog_modelcheck.conform.trace_file import TraceError, read_trace
+    from tautolog_modelcheck.conform.validate import Validator, absent_actions
+    from tautolog_spec.language import LanguageError
+
+    try:
+        recording = read_trace(trace)
+    except TraceError as error:
+        raise Usage(f"{trace}: {error}") from error
+    except OSError as error:
+        raise Usage(f"{trace}: {os.strerror(error.errno or 0)}") from error
+    except MemoryError:
+        raise Usage(f"{trace}: its events need more memory than this process may use") from None
+    text = load_model(model or recording.model, without)
+    absent = absent_actions(load_model(text.name, None), text)
+    try:
+        found = Validator(text, recording.bounds, absent).run(recording)
+    except LanguageError as error:
+        raise Usage(f"{trace}: {error}") from error
+    if found.verdict == "violated":
+        printing.line(f"{trace}: line {found.line} is impossible in {text.name}: {found.reason}")
+        wrong = next(one for one in recording.events if one.line == found.line)
+        for act in text.actions:
+            if act.name in wrong.actions:
+                where = f" at {wrong.node}" if wrong.node else ""
+                printing.line(f"  {act.name}{where}: {act.meaning}")
+        return VIOLATED
+    if found.verdict == "unknown":
+        printing.line(f"{trace}: unknown: {found.reason}")
+        return UNKNOWN
+    printing.line(f"{trace}: {count(found.events, 'event')}, conforms to {text.name}")
+    return DONE

@@ -1,0 +1,229 @@
+"""`tautolog prove`: checks the proof obligations of the models with z3, and writes them as SMT-LIB files."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from tautolog.cli import old_names, option_types, printing
+from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
+from tautolog.cli.evidence.models import events, load_model
+from tautolog.cli.printing import show, show_json
+from tautolog.common.extras import how_to_install
+
+if TYPE_CHECKING:
+    from tautolog_modelcheck.prove.obligations import Proof, Result
+    from tautolog_spec.language import Model
+
+
+@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.argument("names", nargs=-1, metavar="[MODEL…]")
+@click.option("--without", multiple=True, metavar="FIX", help="Remove a fix from the model. May be repeated.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@click.option(
+    "--smtlib",
+    metavar="DIR",
+    type=option_types.Path(path_type=Path),
+    help="Also write each obligation as an SMT-LIB file to this folder.",
+)
+@click.option(
+    "--bounded",
+    metavar="STEPS",
+    type=click.IntRange(0),
+    help="Instead of the proof by induction, check the first STEPS steps from the initial state.",
+)
+@click.option(
+    "--timeout",
+    type=option_types.Amount("seconds", 0.001, 1e6),
+    default=30.0,
+    show_default=True,
+    help="Time limit for one query in seconds.",
+)
+@click.option("--jobs", type=click.IntRange(1), metavar="N", help="Number of processes. Default: one per core.")
+def prove(
+    names: tuple[str, ...],
+    *,
+    without: tuple[str, ...],
+    as_json: bool,
+    smtlib: Path | None,
+    bounded: int | None,
+    timeout: float,
+    jobs: int | None,
+) -> int:
+    """Prove the models. Without MODEL, prove all models that have a proof.
+
+    Exit codes: 0 proved, 1 there is a counterexample, 2 the solver found no answer.
+    """
+    try:
+        from tautolog_modelcheck.prove import obligations
+    except ImportError as error:
+        raise Usage(f"proofs need z3: {how_to_install('prove')}") from error
+    if smtlib is not None and bounded is not None:
+        raise Usage("--smtlib writes the obligations of a proof by induction; it cannot be used with --bounded")
+    if bounded is not None:
+        return _bounded(names, without, bounded, int(timeout * 1000), as_json=as_json)
+    models = _chosen(names, without)
+    if smtlib is not None:
+        with _writing(smtlib):
+            smtlib.mkdir(parents=True, exist_ok=True)
+    for model in models:
+        _warn(model)
+    proofs = []
+    for model in models:
+        total = sum(1 for _ in obligations.obligations(model))
+        with _progress(model.name, total) as step:
+            proofs.append(
+                obligations.prove_in_parallel(
+                    model, jobs=jobs or _cores(), timeout_ms=int(timeout * 1000), progress=step
+                )
+            )
+    if smtlib is not None:
+        _write(models, proofs, smtlib)
+    if as_json:
+        show_json({"models": [_document(proof) for proof in proofs]})
+    else:
+        _print(proofs)
+    if any(proof.refuted for proof in proofs):
+        return VIOLATED
+    return UNKNOWN if any(proof.failed for proof in proofs) else DONE
+
+
+def _cores() -> int:
+    if hasattr(os, "sched_getaffinity"):
+        return len(os.sched_getaffinity(0))
+    return os.cpu_count() or 1
+
+
+def _warn(model: Model) -> None:
+    """Print one line to standard error if the solver may not terminate."""
+    from tautolog_spec.language.lint import cycles
+
+    edges = cycles(model.without())
+    if edges:
+        sorts = " and ".join(dict.fromkeys(f"{edge.source} → {edge.target}" for edge in edges))
+        printing.line(
+            f"{model.name}: the quantifier alternations form a cycle ({sorts}; {edges[0].where}), so the solver may find no answer",
+            err=True,
+        )
+
+
+@contextmanager
+def _writing(folder: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise Usage(f"{error.filename or folder}: {error.strerror}") from error
+
+
+def _write(models: list[Model], proofs: list[Proof], folder: Path) -> None:
+    """Write one file for each obligation, with z3's answer. Print their number to standard error."""
+    from tautolog_modelcheck.prove.smtlib import write_smtlib
+
+    with _writing(folder):
+        for model, proof in zip(models, proofs, strict=True):
+            written = write_smtlib(model, folder, {one.obligation: one.answer for one in proof.results})
+            printing.line(f"{folder}: {written} files of {model.name}", err=True)
+
+
+def _bounded(names: tuple[str, ...], without: tuple[str, ...], steps: int, timeout_ms: int, *, as_json: bool) -> int:
+    """Check every guarantee in the first steps from the initial state, for any number of elements of every sort."""
+    from tautolog_modelcheck.prove.bounded import shortest_violation
+    from tautolog_modelcheck.traces import Trace, trace_lines
+
+    if not names:
+        raise Usage("--bounded needs a model: tautolog prove MODEL --bounded STEPS")
+    rows: list[tuple[str, str, str, int | None]] = []
+    documents: list[dict[str, Any]] = []
+    lines: list[str] = []
+    for name in names:
+        model = load_model(name, without)
+        for one in model.invariants:
+            if not one.is_safety:
+                continue
+            found = shortest_violation(model, one, steps, timeout_ms)
+            verdict = "violated" if isinstance(found, Trace) else {"unsat": "holds"}.get(found, "unknown")
+            rows.append((name, one.name, verdict, len(found) if isinstance(found, Trace) else None))
+            trace = events(found) if isinstance(found, Trace) else None
+            documents.append({"model": name, "guarantee": one.name, "verdict": verdict, "trace": trace})
+            if isinstance(found, Trace):
+                lines += ["", f"violated: {one.name}: {one.meaning} ({one.source})", *trace_lines(model, found)]
+    if as_json:
+        guarantees = [one | old_names.of_guarantee(one) for one in documents]
+        show_json({"steps": steps, "guarantees": guarantees, **old_names.of_bounded_proof(guarantees)})
+    else:
+        show(("model", "guarantee", f"within {steps} steps", "trace"), rows)
+        for line in lines:
+            printing.line(line)
+    verdicts = {row[2] for row in rows}
+    return VIOLATED if "violated" in verdicts else UNKNOWN if "unknown" in verdicts else DONE
+
+
+def _chosen(names: tuple[str, ...], without: tuple[str, ...]) -> list[Model]:
+    """The models to prove: the named ones, or all proved models that have the removed fixes."""
+    from tautolog_spec.models import MODULES, load
+
+    if not names:
+        proved = {name: model for name in MODULES if (model := load(name)).proved}
+        meant = [name for name, model in proved.items() if set(without) <= set(model.fixes)]
+        if not meant:
+            known = sorted({fix for model in proved.values() for fix in model.fixes})
+            raise Usage(f"no proved model has the fix {', '.join(without)}; the fixes are {', '.join(known)}")
+        names = tuple(meant)
+    models = [load_model(name, without) for name in dict.fromkeys(names)]
+    for model in models:
+        if not model.proved:
+            proved_names = ", ".join(name for name in MODULES if load(name).proved)
+            raise Usage(f"model {model.name} has no proof; the proved models are {proved_names}")
+    return models
+
+
+@contextmanager
+def _progress(name: str, total: int) -> Iterator[Any]:
+    if not sys.stderr.isatty():
+        yield None
+        return
+    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
+
+    # without a refresh thread, because the prover forks processes
+    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TextColumn("{task.fields[at]}"))
+    with Progress(*columns, console=printing.console(stderr=True), transient=True, auto_refresh=False) as bar:
+        task = bar.add_task(name, total=total, at="")
+
+        def step(result: Result) -> None:
+            bar.update(task, advance=1, at=str(result.obligation), refresh=True)
+
+        yield step
+
+
+def _document(proof: Proof) -> dict[str, Any]:
+    document: dict[str, Any] = {
+        "name": proof.model,
+        "obligations": len(proof.results),
+        "proved": len(proof.results) - len(proof.failed),
+        "failed": len(proof.failed),
+        "seconds": round(proof.seconds, 3),
+    }
+    if proof.failed:
+        document["failures"] = [{"obligation": str(one.obligation), "answer": one.answer} for one in proof.failed]
+    return document
+
+
+def _print(proofs: list[Proof]) -> None:
+    rows = [
+        (p.model, len(p.results), len(p.results) - len(p.failed), f"{p.seconds:.1f} s", f"{p.worst:.2f} s")
+        for p in proofs
+    ]
+    show(("model", "obligations", "proved", "time", "slowest"), rows)
+    for proof in proofs:
+        for one in proof.failed:
+            words = {"sat": "failed", "unsat": "failed: the action is never enabled"}.get(one.answer, "unknown")
+            printing.line()
+            printing.line(f"{proof.model}: {one.obligation}: {words}")
+            for line in one.lines:
+                printing.line(f"  {line}")

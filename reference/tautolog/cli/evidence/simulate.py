@@ -1,0 +1,210 @@
+"""`tautolog simulate`: run the broker and its clients in the simulator and check each run."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable, Generator
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from tautolog.cli import option_types, printing
+from tautolog.cli.errors import Usage
+from tautolog.cli.evidence.runs import FALLBACK, make_folder
+
+if TYPE_CHECKING:
+    from tautolog.campaign.run import Result
+
+_RANGE = re.compile(r"([0-9]{1,99})(?:\.\.([0-9]{1,99}))?", re.ASCII)
+_DASK = re.compile(r"dask://.+:[0-9]+", re.ASCII)
+_MOST = 2**63 - 1
+
+
+@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.option(
+    "--seeds",
+    metavar="A..B",
+    help="Seeds to run, from A to B; or one seed.  [default: 0..9; with --without: 0..9999; with --minutes: no end]",
+)
+@click.option(
+    "--minutes",
+    metavar="N",
+    type=option_types.Amount("minutes", 0, min_open=True),
+    help="Run seeds until this time is over. The output says how to repeat the same runs.",
+)
+@click.option(
+    "--out",
+    metavar="DIR",
+    type=option_types.Path(path_type=Path),
+    help=f"Write each history to DIR/SEED.jsonl.  [default: only runs that do not hold, to {FALLBACK}]",
+)
+@click.option("--jobs", type=click.IntRange(1, 1024), default=1, show_default=True, help="Number of processes.")
+@click.option("--executor", metavar="dask://HOST:PORT", help="Run the seeds on the workers of this Dask scheduler.")
+@click.option(
+    "--profile",
+    metavar="NAME",
+    help="Workload and faults. 'list' prints all profiles.  [default: default; with --minutes or --without: swarm]",
+)
+@click.option(
+    "--fsync",
+    type=click.Choice(["always", "interval", "never"]),
+    help="When the broker syncs data to its disk. Without 'always', only some profiles cut the power.  "
+    "[default: always; in swarm, each seed chooses]",
+)
+@click.option(
+    "--without",
+    multiple=True,
+    metavar="FIX",
+    help="Switch off the broker's protection against a known bug, and stop when a run shows the bug. 'list' prints all.",
+)
+@click.option(
+    "--trace",
+    metavar="DIR",
+    type=option_types.Path(path_type=Path),
+    help="Write what happened as events of the models, to DIR/SEED-MODEL.jsonl. 'tautolog conform' checks these files.",
+)
+@click.option("--coverage", is_flag=True, help="Name the parts of the broker that no run has reached.")
+@click.option("--doublecheck", is_flag=True, help="Run each seed in two processes, and compare the runs.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+def simulate(
+    *,
+    seeds: str | None,
+    minutes: float | None,
+    out: Path | None,
+    jobs: int,
+    executor: str | None,
+    profile: str | None,
+    fsync: str | None,
+    without: tuple[str, ...],
+    trace: Path | None,
+    coverage: bool,
+    doublecheck: bool,
+    as_json: bool,
+) -> int:
+    """Run the broker in a simulator that adds faults, and check the result.
+
+    The seed decides the clients, the settings and the faults. The same seed always gives the same run. At the end the faults
+    stop, the clients finish, everything is read once more, and the checkers decide.
+
+    To look for bugs, use `--profile swarm --minutes 10`. Ctrl-C or SIGTERM ends a campaign early, and prints its totals.
+
+    Exit codes: 0 all seeds hold, 1 one is violated, 2 one is unknown or a worker was killed, 74 the disk is full, 130 all seeds
+    before Ctrl-C hold.
+    """
+    from tautolog.campaign.coverage import measured
+    from tautolog.campaign.profiles import PROFILES
+    from tautolog.campaign.run import run_seed
+    from tautolog.cli.evidence.campaigns import Campaign, Report
+    from tautolog.net.server.node import Fsync
+
+    if "list" in without:
+        _print_list(_protections(), as_json=as_json)
+        return 0
+    _check_protections(without)
+    profile = profile or _default_profile(without, timed=minutes is not None, traced=trace is not None)
+    if profile == "list":
+        _print_list({known.name: known.text for known in PROFILES.values()}, as_json=as_json)
+        return 0
+    if profile not in PROFILES:
+        raise Usage(f"--profile {profile}: there is no such profile; choose one of {', '.join(PROFILES)}")
+    if fsync is not None and PROFILES[profile].fsync not in {None, fsync}:
+        raise Usage(f"--fsync {fsync}: the profile {profile} always runs with --fsync {PROFILES[profile].fsync}")
+    if executor is not None and (not _DASK.fullmatch(executor) or jobs > 1 or doublecheck):
+        raise Usage(f"--executor {executor}: expected dask://HOST:PORT, without --jobs and --doublecheck")
+    if seeds is not None:
+        wanted = _range(seeds)
+    else:
+        wanted = range(sys.maxsize if minutes is not None else 10_000 if without else 10)
+    if minutes is not None and len(wanted) == 1:
+        raise Usage(f"--minutes: --seeds {seeds} is only one seed; give a range A..B, or leave out --seeds")
+    if trace is not None:
+        if not PROFILES[profile].traceable:
+            raise Usage(f"--trace: the profile {profile} has steps that traces cannot describe; choose another one")
+        make_folder(trace, "--trace")
+    if out is not None:
+        make_folder(out)
+    policy = None if fsync is None else Fsync(fsync)
+    run = partial(run_seed, profile=PROFILES[profile], fsync=policy, without=without, traced=trace is not None)
+    campaign = Campaign(PROFILES[profile], wanted, minutes, fsync, without)
+    report = Report(campaign, jobs=jobs, out=out, trace=trace, coverage=coverage, as_json=as_json)
+    results = _results(wanted, partial(measured, run) if coverage else run, jobs, executor, twice=doublecheck)
+    with closing(results):
+        return report.follow(results)
+
+
+def _print_list(texts: dict[str, str], *, as_json: bool) -> None:
+    if as_json:
+        printing.json_line(texts)
+        return
+    for name, text in texts.items():
+        printing.line(f"{name}: {text}")
+
+
+def _protections() -> dict[str, str]:
+    from tautolog.core.runtime.protections import Protection
+    from tautolog_spec.bugs import find_bug
+
+    titles = {}
+    for name in Protection:
+        bug = find_bug(name)
+        assert bug is not None
+        titles[str(name)] = bug.title
+    return titles
+
+
+def _check_protections(without: tuple[str, ...]) -> None:
+    from tautolog.core.runtime.protections import Protection
+    from tautolog_spec.bugs import find_bug
+
+    for name in without:
+        bug = find_bug(name)
+        if name not in Protection.__members__:
+            problem = "there is no such fix" if bug is None else "only the models can switch off this fix"
+            raise Usage(f"--without {name}: {problem}; '--without list' prints those of the broker")
+
+
+def _default_profile(without: tuple[str, ...], *, timed: bool, traced: bool) -> str:
+    """A search for bugs uses `swarm`. That has no traces, so a traced search uses the clients of the known bug's plan."""
+    from tautolog.campaign.plans import known_bug
+
+    if (without or timed) and not traced:
+        return "swarm"
+    for plan in map(known_bug, without):
+        if plan is not None and plan.workload["profile"] not in {"default", "cluster", "swarm"}:
+            return str(plan.workload["profile"])
+    return "cluster" if without else "default"
+
+
+def _range(text: str) -> range:
+    match = _RANGE.fullmatch(text)
+    if match is None:
+        raise Usage(f"--seeds {text:.60}: expected A..B, as in 0..99")
+    first = int(match[1])
+    last = first if match[2] is None else int(match[2])
+    if last < first:
+        raise Usage(f"--seeds {text}: the last seed is smaller than the first")
+    if last > _MOST:
+        raise Usage(f"--seeds {text}: seeds go up to {_MOST}")
+    if last - first >= sys.maxsize:
+        raise Usage(f"--seeds {text}: a campaign has at most {sys.maxsize} seeds")
+    return range(first, last + 1)
+
+
+def _results(
+    seeds: range, run: Callable[[int], Result], jobs: int, executor: str | None, *, twice: bool
+) -> Generator[Result, None, None]:
+    from tautolog.campaign.dask_cluster import ClusterError
+    from tautolog.campaign.executor import run_seeds, run_seeds_twice
+
+    if twice:
+        yield from run_seeds_twice(seeds, run, jobs)
+        return
+    dask = None if executor is None else executor.removeprefix("dask://")
+    try:
+        yield from run_seeds(seeds, run, jobs, dask)
+    except ClusterError as error:
+        raise Usage(f"--executor {executor}: {error}") from error

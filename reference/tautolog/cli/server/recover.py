@@ -1,0 +1,131 @@
+"""`tautolog recover`: continue a cluster from one stopped node, after most voters have lost their disks."""
+
+from __future__ import annotations
+
+import os
+from contextlib import ExitStack
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from tautolog.cli import option_types, printing
+from tautolog.cli.errors import DISK_FAILED, DONE, Problem, Usage
+
+if TYPE_CHECKING:
+    from tautolog.core.controller.recovery import Recovery
+    from tautolog.protocol.topic_partition import TopicPartition
+
+_ALWAYS: Final = (
+    "changes of topics, configs, users and ACLs that this node had not copied",
+    "acknowledged records that it had not copied, if it was cut off or min.insync.replicas is 1",
+)
+
+
+@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.argument("directory", type=option_types.Path(exists=True, file_okay=False, path_type=Path))
+@click.option("--lost", required=True, metavar="ID,...", help="The nodes whose disks are gone for ever.")
+@click.option("--accept-data-loss", "accepted", is_flag=True, help="Recover. Without it, nothing is changed.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document, with all affected partitions.")
+def recover(directory: Path, *, lost: str, accepted: bool, as_json: bool) -> int:
+    """Continue a cluster that has lost the disks of a majority of its voters.
+
+    DIRECTORY is the data directory of a stopped node that remains. It becomes the only voter, and the other voters get their votes back
+    when they start. The disks of the lost nodes can never be used again. First stop all nodes, and run the command without
+    --accept-data-loss: it prints what can be lost.
+
+    Exit codes: 0 done, 1 refused, 74 the disk failed.
+    """
+    from tautolog.core.controller.recovery import NotRecoverable
+    from tautolog.core.runtime.ports import StorageError, SyncFailed
+    from tautolog.net.disk.directory import Refused
+
+    parts = [part.strip() for part in lost.split(",")]
+    if not all(part.isascii() and part.isdecimal() and len(part) <= 10 for part in parts):
+        raise Usage(f"--lost {lost}: write node ids, such as 1,2")
+    nodes = sorted(set(map(int, parts)))
+    try:
+        recovery = _recovery(directory, nodes, write=False)  # so a refusal changes no file
+        if accepted:
+            recovery = _recovery(directory, nodes, write=True)
+    except Refused as refusal:
+        raise Usage(str(refusal)) from None
+    except NotRecoverable as refusal:
+        raise Problem(f"{directory}: {refusal}") from None
+    except (StorageError, SyncFailed, OSError) as error:
+        printing.problem(f"{directory}: {error}")
+        return DISK_FAILED
+    if as_json:
+        printing.show_json(_document(recovery, nodes, accepted=accepted))
+    else:
+        _print(recovery, accepted=accepted)
+    return DONE
+
+
+def _recovery(root: Path, lost: list[int], *, write: bool) -> Recovery:
+    from tautolog.core.controller.recovery import Recovery
+    from tautolog.core.runtime.ports import Storage
+    from tautolog.core.runtime.runtime import Runtime
+    from tautolog.net.clock import SystemChance, now
+    from tautolog.net.disk.directory import MARKER, check, claim
+    from tautolog.net.disk.overlay import Overlay
+    from tautolog.net.disk.storage import FileStorage
+
+    identity = check(root)
+    if identity is None:
+        raise Usage(f"{root} is not the data directory of a node: it has no {MARKER}")
+    with ExitStack() as stack:
+        storage: Storage
+        if write:
+            identity, lock = claim(root)
+            stack.callback(os.close, lock)
+            storage = files = FileStorage(root)
+            stack.callback(files.close)
+        else:
+            storage = Overlay(root)
+        runtime = Runtime(storage, SystemChance())
+        runtime.now = now()
+        recovery = Recovery(runtime, identity.node_id, identity.directory_id, lost)
+        if write:
+            recovery.write()
+    return recovery
+
+
+def _document(recovery: Recovery, lost: list[int], *, accepted: bool) -> dict[str, object]:
+    groups = {"in_sync": recovery.in_sync, "behind": recovery.behind, "gone": recovery.gone, "tiered": recovery.tiered}
+    return {
+        "recovered": accepted,
+        "node": recovery.voters.ids[0],
+        "epoch": recovery.position[0],
+        "offset": recovery.position[1],
+        "voters": recovery.before.ids,
+        "lost": lost,
+        **{name: [{"topic": topic, "partition": index} for topic, index in found] for name, found in groups.items()},
+    }
+
+
+def _print(recovery: Recovery, *, accepted: bool) -> None:
+    (node_id,), (epoch, offset) = recovery.voters.ids, recovery.position
+    printing.line(f"node {node_id} has the metadata up to epoch {epoch}, offset {offset}")
+    for found, text in (
+        (recovery.in_sync, "with a remaining replica that was in sync"),
+        (recovery.behind, "whose remaining replicas were not in sync, so the last records are lost"),
+        (recovery.gone, "without a remaining replica, so all records are lost"),
+    ):
+        if found:
+            printing.line(f"{printing.count(len(found), 'partition')} {text}: {_topics(found)}")
+    for text in _ALWAYS:
+        printing.line(f"can also be lost: {text}")
+    if recovery.tiered:
+        printing.line(f"the object store keeps old records, and may have lost ones, of: {_topics(recovery.tiered)}")
+        printing.line(
+            "to save them, copy their folders in the store before the start; `tautolog restore` reads the copy"
+        )
+    if accepted:
+        printing.line(f"recovered: start node {node_id}, then the others; the lost ones need empty data directories")
+    else:
+        printing.line("nothing was changed; to recover, add --accept-data-loss")
+
+
+def _topics(partitions: list[TopicPartition]) -> str:
+    return ", ".join(dict.fromkeys(topic for topic, _ in partitions))

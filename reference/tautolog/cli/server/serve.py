@@ -1,0 +1,209 @@
+"""`tautolog serve`: run one broker until it gets a signal."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+import click
+
+from tautolog.cli import errors, option_types, printing
+from tautolog.cli.addresses import parse_address
+from tautolog.cli.errors import BUG, DISK_FAILED, DONE, Usage
+from tautolog.cli.server.observing import Observing, observing_options
+from tautolog.client.config_files import read_settings
+from tautolog.common import values
+from tautolog.net.disk.directory import Refused
+
+POLICIES = ("never", "interval", "always")
+"""The values of `--fsync`."""
+
+
+@click.command()
+@click.option("--data", type=option_types.Path(path_type=Path), help="Data directory.  [default: ./tautolog-data]")
+@click.option(
+    "--listen", metavar="HOST:PORT", help="Address to listen on. Port 0 takes a free port.  [default: 127.0.0.1:9092]"
+)
+@click.option(
+    "--advertise",
+    metavar="HOST:PORT",
+    help="Address that clients connect to; with --brokers, one for each broker: HOST:PORT,...  "
+    "[default: the address of --listen]",
+)
+@click.option(
+    "--fsync",
+    type=click.Choice(POLICIES),
+    help="When data is synced to the disk. With 'always', before a record is acknowledged.  [default: interval]",
+)
+@click.option(
+    "--fsync-interval-ms",
+    type=option_types.Milliseconds(1),
+    help="Time between syncs with --fsync interval.  [default: 1000]",
+)
+@click.option(
+    "--set", "pairs", metavar="NAME=VALUE", multiple=True, help="Set a broker config, by its name in Kafka. Repeatable."
+)
+@click.option(
+    "--config",
+    type=option_types.Path(path_type=Path),
+    help="Read broker configs from a file: TOML, or lines NAME=VALUE.",
+)
+@click.option(
+    "--from-env",
+    is_flag=True,
+    help="Read broker configs from the KAFKA_* variables of Apache Kafka's or Bitnami's image. They override --config.",
+)
+@click.option(
+    "--brokers",
+    type=click.IntRange(1, 99),
+    help="Run a cluster with this number of brokers, each in its own process. A larger number grows it.",
+)
+@click.option("--racks", metavar="RACK,...", help="With --brokers: the racks of the brokers, in turn.")
+@click.option(
+    "--remote-storage",
+    metavar="URL",
+    help="Object store for the old segments of topics with remote.storage.enable=true: s3://BUCKET/PREFIX, gs://, az://, or a directory.",
+)
+@observing_options
+def serve(
+    *,
+    data: Path | None,
+    listen: str | None,
+    advertise: str | None,
+    fsync: str | None,
+    fsync_interval_ms: int | None,
+    pairs: tuple[str, ...],
+    config: Path | None,
+    from_env: bool,
+    brokers: int | None,
+    racks: str | None,
+    remote_storage: str | None,
+    observing: Observing,
+) -> int:
+    """Run a broker for any Kafka client.
+
+    When the broker is ready, it prints one line with its address on standard output. The log goes to standard error. Ctrl-C
+    or SIGTERM stops the broker. Exit codes: 0 stopped, 64 wrong usage, 70 a bug in tautolog, 74 the disk failed.
+    """
+    from tautolog.cli.server.environment import read_environment
+    from tautolog.core.configs.broker import BrokerConfig
+    from tautolog.core.runtime.ports import StorageError, SyncFailed
+    from tautolog.core.runtime.store_calls import URL
+    from tautolog.net.options import combine, read_listeners
+    from tautolog.net.run import run
+    from tautolog.net.server.node import Fsync
+    from tautolog.net.server.server import DiskTooSlow
+
+    if from_env and brokers is not None:
+        raise Usage("--from-env has the configs of one node: leave out --brokers")
+    try:
+        written = read_environment(os.environ, config, printing.problem) if from_env else read_settings(config)
+        written |= read_pairs(pairs)
+        settings = {name: values.config(name, text) for name, text in written.items()}
+    except ValueError as error:
+        raise Usage(str(error)) from None
+    listen, advertise = (text and ",".join(map(values.plain_address, text.split(","))) for text in (listen, advertise))
+    policy, interval_ms = syncing(settings, fsync, fsync_interval_ms)
+    if remote_storage is not None or settings.get(URL):
+        settings[URL] = store_url(settings[URL] if remote_storage is None else remote_storage)
+    observing.take(settings, brokers or 1)
+    if brokers is not None:
+        from tautolog.local.brokers import Plan, serve_all
+
+        complaint = BrokerConfig.check(settings)
+        if complaint is not None:
+            raise Usage(complaint)
+        for name in ("broker.id", "controller.quorum.bootstrap.servers", "metadata.log.dir"):
+            if settings.get(name, "") not in {"", "-1"}:
+                raise Usage(f"--set {name}: --brokers chooses it for each broker; leave it out")
+        with _refusals():
+            first = read_listeners(settings, listen, None)[0][0]
+        observing.check_console(settings, first.name)
+        host, port = first.address
+        place = Path(data or "tautolog-data").absolute()
+        given = tuple(filter(None, (racks or "").split(",")))
+        addresses = tuple(parse_address("--advertise", one) for one in advertise.split(",")) if advertise else ()
+        if addresses and len(addresses) != brokers:
+            raise Usage(f"--advertise {advertise}: --brokers {brokers} needs {brokers} addresses, separated by commas")
+        plan = Plan(place, host, port, brokers, given, addresses, settings, policy, interval_ms, observing.log_level)
+        plan = plan._replace(own=observing.configs(brokers))
+        observing.start_log()
+        with _refusals():
+            return serve_all(
+                plan,
+                partial(errors.run, click.get_current_context().find_root().command),
+                partial(ready, observing, place),
+            )
+    if racks is not None:
+        raise Usage("--racks needs --brokers")
+    with _refusals(from_env=from_env):
+        options = combine(settings, data, listen, advertise, printing.problem)
+    options = options._replace(fsync=Fsync(policy), fsync_interval_ms=interval_ms)
+    options = options._replace(metrics=observing.metrics_address, slow_request_ms=observing.slow_request_ms)
+    if observing.console and not options.clients:
+        raise Usage("--console is a client, and a node with process.roles=controller serves none")
+    observing.check_console(dict(options.settings), options.listener)
+    observing.start_log(options.node_id if options.voters or options.bootstrap_servers else None)
+    with _refusals(from_env=from_env):
+        ended = run(options, partial(ready, observing, options.data))
+    if isinstance(ended, DiskTooSlow):
+        os._exit(DONE)  # Python would wait for the sync thread, which cannot be stopped
+    if isinstance(ended, (StorageError, SyncFailed)):
+        return DISK_FAILED
+    return DONE if ended is None else BUG
+
+
+@contextmanager
+def _refusals(*, from_env: bool = False) -> Iterator[None]:
+    """A broker that refuses to start was used wrongly."""
+    from tautolog.cli.server.environment import with_variables
+
+    try:
+        yield
+    except Refused as refusal:
+        raise Usage(with_variables(str(refusal), os.environ) if from_env else str(refusal)) from None
+
+
+def store_url(text: str) -> str:
+    """Check the address of an object store, and make that of a directory absolute."""
+    from tautolog.net.stores.store import StoreError, normal_url
+
+    try:
+        return normal_url(text)
+    except StoreError as error:
+        raise Usage(f"--remote-storage: {error}") from None
+
+
+def ready(observing: Observing, place: Path, address: str) -> None:
+    """Start the console, and print the address for clients."""
+    observing.start_console(address)
+    printing.line(f"tautolog: ready on {address} (data in {place})")
+
+
+def syncing(settings: dict[str, str], policy: str | None, interval_ms: int | None) -> tuple[str, int]:
+    """Take the configs `fsync` and `fsync.interval.ms` out of the settings. The options of the command line override them.
+
+    >>> syncing({"fsync": "always"}, None, 500)
+    ('always', 500)
+    """
+    configured = settings.pop("fsync", "interval")
+    if configured not in POLICIES:
+        raise Usage(f"fsync={configured}: choose {', '.join(POLICIES)}")
+    milliseconds = settings.pop("fsync.interval.ms", "1000")
+    if not milliseconds.isdecimal() or int(milliseconds) == 0:
+        raise Usage(f"fsync.interval.ms={milliseconds}: write a number of milliseconds from 1 on")
+    return policy or configured, interval_ms or int(milliseconds)
+
+
+def read_pairs(pairs: tuple[str, ...]) -> dict[str, str]:
+    """Read the values of `--set`."""
+    settings = {}
+    for pair in pairs:
+        name, equals, text = pair.partition("=")
+        if not equals:
+            raise Usage(f"--set {pair}: write NAME=VALUE, for example --set num.partitions=3")
+        settings[name.strip()] = text.strip()
+    return settings

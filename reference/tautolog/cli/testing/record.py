@@ -1,0 +1,218 @@
+"""`tautolog record`: use a cluster while it fails, write the history of all calls, and check it.
+
+The command changes only its own topic and its own group, which get a new name in each run.
+"""
+
+from __future__ import annotations
+
+import secrets
+import shlex
+import shutil
+import signal
+import tempfile
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import click
+
+from tautolog.cli import option_types, printing
+from tautolog.cli.errors import Usage
+from tautolog.cli.remote import cluster_options, pairs
+from tautolog.cli.testing.check import VERBOSE, check_one, print_verdict
+from tautolog.client import library as client_library
+from tautolog.client.admin.topics import create_topic
+from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
+
+if TYPE_CHECKING:
+    from tautolog.history.file import HistoryFile
+    from tautolog.local.chaos import Chaos
+    from tautolog.local.load.run import Load
+
+BROKERS: Final = 3
+OWN_CONFIGS: Final = ("acks", "auto.offset.reset", "client.id", "enable.auto.commit", "group.id", "group.instance.id")
+
+
+class Workload(NamedTuple):
+    """The options for the topic and its clients. The group has the name of the topic."""
+
+    topic: str
+    configs: dict[str, str]
+    seconds: float
+    rate: int
+    producers: int
+    consumers: int
+    acks: str
+    partitions: int
+    replication_factor: int | None
+
+
+@click.command(context_settings={"show_default": True})
+@click.option(
+    "--seconds", type=option_types.Amount("seconds", 1, 86_400), default=60, help="How long the producers send."
+)
+@click.option(
+    "--out", type=option_types.Path(dir_okay=False, path_type=Path), default="history.jsonl", help="The history."
+)
+@click.option(
+    "--chaos", metavar="FAULT,…", help="Start three Tautolog brokers, and cause these faults: kill, pause, cut."
+)
+@click.option("--rate", type=click.IntRange(1), default=500, help="Records per second, of all producers together.")
+@click.option("--producers", type=click.IntRange(1, 60), default=2, help="Number of producers.")
+@click.option("--consumers", type=click.IntRange(1, 60), default=2, help="Members of the consumer group.")
+@click.option("--acks", type=click.Choice(["all", "1"]), default="all", help="With 1, a crash can lose records.")
+@click.option("--partitions", type=click.IntRange(1, 60), default=6, help="Partitions of the topic.")
+@click.option(
+    "--replication-factor", type=click.IntRange(1), help="Replicas of each partition.  [default: the broker's default]"
+)
+@click.option("--config", "configs", metavar="NAME=VALUE", multiple=True, help="Set a topic config. Repeatable.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@VERBOSE
+@cluster_options
+def record(
+    *,
+    cluster: Cluster,
+    out: Path,
+    chaos: str | None,
+    configs: tuple[str, ...],
+    as_json: bool,
+    verbose: bool,
+    **options: Any,
+) -> int:
+    """Use any Kafka cluster while it fails, then check that nothing is lost.
+
+    Producers and a consumer group work on a new topic. Cause faults in this time, and repair the cluster before the end. Then
+    the checkers read the history of all calls. Ctrl-C ends the run early.
+
+    Exit codes: 0 holds, 1 violated, 2 unknown.
+    """
+    client_library.require()
+    from tautolog.history.file import HistoryFile
+    from tautolog_checkers.files import Options
+
+    workload = Workload(f"tautolog-record-{secrets.token_hex(4)}", pairs(configs, "--config"), **options)
+    faults = [] if chaos is None else _faults(chaos)
+    if out.suffix != ".jsonl":
+        raise Usage(f"--out {out}: the name of a history must end in .jsonl")
+    if not faults:
+        cluster.ignore(*OWN_CONFIGS)
+        with cluster.admin():  # a wrong address must not replace an earlier history
+            pass
+    try:
+        recorder = HistoryFile(out)
+    except OSError as error:
+        raise Usage(f"--out {out}: {error.strerror}") from None
+    with recorder:
+        counts = _run_with_chaos(faults, workload, recorder) if faults else _run(cluster, workload, recorder)
+    checked = check_one(out, Options(), None)
+    if as_json:
+        printing.show_json({"topic": workload.topic, "counts": counts, **checked.as_json()})
+    else:
+        printing.line(", ".join(f"{name} {number}" for name, number in counts.items()))
+        print_verdict(checked, allowed=verbose, verbose=verbose)
+    if not checked.verdict.holds:
+        kept = f"the log of the brokers is {out.with_suffix('.log')}" if faults else f"topic {workload.topic} is kept"
+        draw = shlex.join(["tautolog", "check", str(out), "--html", str(out.with_suffix(".html"))])
+        printing.line(f"{kept}; for a picture: {draw}", err=True)
+    elif not faults:
+        _delete(cluster, workload.topic)
+    return checked.verdict.exit_code
+
+
+def _faults(text: str) -> list[str]:
+    """Read `--chaos`."""
+    from tautolog.local.chaos import FAULTS
+
+    context = click.get_current_context()
+    for option in context.command.params:
+        given = context.get_parameter_source(option.name or "") is click.core.ParameterSource.COMMANDLINE
+        if given and option.name not in {*Workload._fields, "out", "chaos", "as_json", "verbose"}:
+            raise Usage(f"--chaos starts its own cluster: leave out {option.opts[0]}")
+    faults = [name.strip() for name in text.split(",")]
+    for name in faults:
+        if name not in FAULTS:
+            raise Usage(f"--chaos: there is no fault {name!r}; choose from {', '.join(FAULTS)}")
+    return faults
+
+
+def _run_with_chaos(faults: list[str], workload: Workload, recorder: HistoryFile) -> dict[str, int]:
+    """Run the workload on new brokers. Their log is saved beside the history."""
+    from tautolog.local.chaos import Chaos
+    from tautolog.local.supervised import Supervised
+
+    with tempfile.TemporaryDirectory(prefix="tautolog-") as folder, Supervised(Path(folder)) as brokers:
+        bootstrap = brokers.ask("start", BROKERS, {})
+        chaos = Chaos(brokers, BROKERS, faults, recorder)
+        try:
+            return _run(Cluster(bootstrap, {}), workload, recorder, chaos) | dict(chaos.counts)
+        finally:
+            chaos.record_failures(brokers.log.read_text(encoding="utf-8"))
+            shutil.copyfile(brokers.log, recorder.path.with_suffix(".log"))
+
+
+def _run(cluster: Cluster, workload: Workload, recorder: HistoryFile, chaos: Chaos | None = None) -> dict[str, int]:
+    """Run the workload, and return the numbers of records."""
+    from tautolog.local.load.member import CONSUMING
+
+    with cluster.admin() as admin:
+        made = create_topic(
+            admin, cluster, workload.topic, workload.partitions, workload.replication_factor, workload.configs
+        )
+    with ExitStack() as stack:
+        load = _connect(cluster, workload, recorder, stack)
+        reader = stack.enter_context(cluster.consumer(client_id="last-read", **CONSUMING))
+        stack.enter_context(load)
+        with _until_signal() as stopping:
+            topic = f"topic {workload.topic} (replication factor {made.get('replication_factor', 'unknown')})"
+            printing.line(f"recording for {workload.seconds:g} s on {topic}", err=True)
+            if chaos is None:
+                stopping.wait(workload.seconds)
+            else:
+                chaos.run(lambda: load.counts()["acknowledged"], workload.seconds, stopping)
+        printing.line("reading all records; the cluster must work now", err=True)
+        load.finish(reader)
+    return load.counts()
+
+
+def _connect(cluster: Cluster, workload: Workload, recorder: HistoryFile, stack: ExitStack) -> Load:
+    """Open the producers and the members of the group. `stack` closes them."""
+    from kafka import TopicPartition
+
+    from tautolog.local.load.clients import PRODUCING
+    from tautolog.local.load.member import CONSUMING
+    from tautolog.local.load.run import Load
+
+    acks = {"acks": -1 if workload.acks == "all" else 1, "enable_idempotence": workload.acks == "all"}
+    producers = [
+        stack.enter_context(cluster.producer(client_id=f"producer-{n + 1}", **acks, **PRODUCING))
+        for n in range(workload.producers)
+    ]
+    consumers = [
+        stack.enter_context(cluster.consumer(client_id=f"consumer-{n + 1}", group_id=workload.topic, **CONSUMING))
+        for n in range(workload.consumers)
+    ]
+    partitions = [TopicPartition(workload.topic, index) for index in range(workload.partitions)]
+    return Load(recorder, partitions, producers, consumers, workload.rate)
+
+
+@contextmanager
+def _until_signal() -> Iterator[threading.Event]:
+    """Inside the block, Ctrl-C and SIGTERM only set the event."""
+    stopping = threading.Event()
+    with ExitStack() as stack:
+        for number in (signal.SIGINT, signal.SIGTERM):
+            stack.callback(signal.signal, number, signal.signal(number, lambda *_: stopping.set()))
+        yield stopping
+
+
+def _delete(cluster: Cluster, name: str) -> None:
+    """Delete the topic and the group. A failure does not change the verdict."""
+    try:
+        with cluster.admin() as admin:
+            admin.delete_topics([name])
+            admin.delete_groups([name])
+    except Failed as error:
+        printing.problem(f"delete the topic and the group {name} yourself: {error.message}")

@@ -1,0 +1,1 @@
+"""The commands for topics, records, groups and transactions."""

@@ -1,0 +1,160 @@
+"""`tautolog topic`: create, list, describe, alter and delete the topics of a Kafka cluster."""
+
+from __future__ import annotations
+
+import click
+
+from tautolog.cli import printing
+from tautolog.cli.errors import Usage
+from tautolog.cli.operating.moves import Options, move_options, reach
+from tautolog.cli.remote import cluster_options, pairs
+from tautolog.client import positions
+from tautolog.client.admin import moves, topics
+from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
+from tautolog.client.link import CHANGE_MS, connect
+
+
+@click.group()
+def topic() -> None:
+    """Create, list, describe, alter and delete topics."""
+
+
+@topic.command()
+@click.argument("name")
+@click.option(
+    "--partitions", type=click.IntRange(1), help="Number of partitions.  [default: num.partitions of the broker]"
+)
+@click.option(
+    "--replication-factor", type=click.IntRange(1), help="Replicas of each partition.  [default: the broker's default]"
+)
+@click.option("--config", "configs", metavar="NAME=VALUE", multiple=True, help="Set a topic config. Repeatable.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@cluster_options
+def create(
+    name: str,
+    *,
+    cluster: Cluster,
+    partitions: int | None,
+    replication_factor: int | None,
+    configs: tuple[str, ...],
+    as_json: bool,
+) -> None:
+    """Create the topic NAME."""
+    wanted = pairs(configs, "--config")
+    with cluster.admin() as admin:
+        made = topics.create_topic(admin, cluster, name, partitions, replication_factor, wanted)
+        document, visible = topics.describe_new(admin, name, made)
+    if as_json:
+        printing.show_json(document)
+    elif visible:
+        number = printing.count(document["partitions"], "partition")
+        printing.line(f"created topic {name} with {number}, replication factor {document['replication_factor']}")
+    else:
+        printing.line(f"created topic {name}, but this user may not describe it")
+
+
+@topic.command("list")
+@click.option("--internal", is_flag=True, help="Also list internal topics.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@cluster_options
+def list_(*, cluster: Cluster, internal: bool, as_json: bool) -> None:
+    """List topics: name, partitions, replication factor, internal."""
+    with cluster.admin() as admin:
+        rows = [row for row in topics.list_topics(admin) if internal or not row[-1]]
+    if as_json:
+        keys = ("topic", "partitions", "replication_factor", "internal")
+        printing.show_json([dict(zip(keys, row, strict=True)) for row in rows])
+    else:
+        printing.show(("topic", "partitions", "replicas", "internal"), rows)
+        if not rows:
+            printing.say(f"no topics on {cluster}")
+
+
+@topic.command()
+@click.argument("names", nargs=-1, required=True, metavar="NAME…")
+@click.option("--configs", "with_configs", is_flag=True, help="Show all configs instead of the partitions.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@cluster_options
+def describe(names: tuple[str, ...], *, cluster: Cluster, with_configs: bool, as_json: bool) -> None:
+    """Show the leader, replicas and offsets of each partition.
+
+    A topic with remote storage also has the bytes on the disk of the leader, and those in the object store. With --configs, show the configs of the topic instead.
+    """
+    with cluster.admin() as admin:
+        documents = [topics.describe_topic(admin, cluster, name) for name in names]
+    topics.add_sizes(cluster, documents)
+    if as_json:
+        printing.show_json(documents)
+        return
+    for document in documents:
+        name, configs = document["topic"], document["configs"]
+        if with_configs:
+            rows = [(name, config, entry["value"], entry["source"]) for config, entry in sorted(configs.items())]
+            printing.show(("topic", "config", "value", "source"), rows)
+            continue
+        own = [f"{config}={e['value']}" for config, e in configs.items() if e["source"] == "DYNAMIC_TOPIC_CONFIG"]
+        keys = ["partition", "leader", "leader_epoch", "replicas", "isr", "eligible", "start", "end"]
+        keys += topics.SIZES if topics.is_tiered(document) else ()
+        lines = [(name, *(partition[key] for key in keys)) for partition in document["partitions"]]
+        title = f"{name}  id {document['id']}  {' '.join(own) or 'no topic configs'}"
+        printing.show(("topic", *(key.replace("_", " ") for key in keys)), lines, title=title)
+
+
+@topic.command()
+@click.argument("name")
+@click.option("--partitions", type=click.IntRange(1), help="New number of partitions. It can only increase.")
+@click.option("--config", "configs", metavar="NAME=VALUE", multiple=True, help="Set a topic config. Repeatable.")
+@click.option("--delete-config", "dropped", metavar="NAME", multiple=True, help="Remove a topic config. Repeatable.")
+@click.option(
+    "--replication-factor", "factor", type=click.IntRange(1), help="New number of replicas of each partition."
+)
+@move_options
+@cluster_options
+def alter(
+    name: str,
+    *,
+    cluster: Cluster,
+    partitions: int | None,
+    configs: tuple[str, ...],
+    dropped: tuple[str, ...],
+    factor: int | None,
+    options: Options,
+) -> None:
+    """Change the configs, the partitions or the replicas of NAME.
+
+    --replication-factor copies or deletes replicas, and waits for the end. The four options after it belong to it. After Ctrl-C, run
+    the command again to continue.
+    """
+    changes = pairs(configs, "--config")
+    others = bool(changes or dropped or partitions)
+    if factor is not None:
+        if others:  # an interrupted command could not be repeated, because --partitions works only once
+            raise Usage("change --replication-factor in a command of its own")
+        with connect(cluster, CHANGE_MS) as link:
+            reach(link, moves.Resize(name, factor), options, f"altered topic {name}: replication factor {factor}")
+        return
+    if not others:
+        raise Usage("topic alter changes nothing: give --partitions, --config, --delete-config or --replication-factor")
+    if options != Options():
+        raise Usage("--dry-run, --throttle, --at-once and --json need --replication-factor")
+    with cluster.admin() as admin:
+        positions.partitions_of(admin, cluster, name)
+        topics.change_configs(admin, cluster, name, changes | dict.fromkeys(dropped))
+        if partitions is not None:
+            topics.add_partitions(admin, cluster, name, partitions)
+    done = [*map("=".join, changes.items()), *(f"{config} removed" for config in dropped)]
+    printing.line(f"altered topic {name}: {', '.join(done + [f'{partitions} partitions'] * bool(partitions))}")
+
+
+@topic.command()
+@click.argument("names", nargs=-1, required=True, metavar="NAME…")
+@cluster_options
+def delete(names: tuple[str, ...], *, cluster: Cluster) -> None:
+    """Delete topics and all their records."""
+    with cluster.admin() as admin:
+        deleted, failures = topics.delete_topics(admin, cluster, names)
+    for name in deleted:
+        printing.line(f"deleted topic {name}")
+    if failures:
+        raise Failed("; ".join(failures))

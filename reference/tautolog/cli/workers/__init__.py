@@ -1,0 +1,1 @@
+"""The commands that run workers and routes, and handle their dead letters."""

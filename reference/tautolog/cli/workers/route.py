@@ -1,0 +1,43 @@
+"""`tautolog route FILE`: copy records to other topics by the rules of a file."""
+
+from __future__ import annotations
+
+import gc
+from pathlib import Path
+from typing import Any
+
+import click
+
+from tautolog.cli import option_types, printing
+from tautolog.cli.errors import Usage
+from tautolog.cli.workers.work_launch import launch, worker_options
+
+
+@click.command()
+@click.argument("file", type=option_types.Path(path_type=Path))
+@click.option("--check", is_flag=True, help="Only check the file, and print the targets of each source.")
+@worker_options
+@click.pass_context
+def route(context: click.Context, /, file: Path, *, check: bool, **options: Any) -> None:
+    """Copy each record of a topic to the topics whose rule matches, exactly once.
+
+    FILE is TOML. It has group = "NAME", and a [[route]] for each rule, with from, to, and key, key_pattern, headers, header_patterns,
+    everything or otherwise. A record that no route takes becomes a dead letter. SIGTERM or Ctrl-C stops the command cleanly.
+    """
+    try:
+        from tautolog.worker import UsageError
+        from tautolog.worker.routes import copying
+        from tautolog.worker.routes.file import read
+    except ImportError as error:
+        raise Usage(str(error)) from error
+
+    try:
+        routes = read(file)
+    except UsageError as error:
+        raise Usage(str(error)) from error
+    if check:
+        for source, targets in routes.targets.items():
+            printing.line(f"{source} -> {', '.join(targets) or 'no topic'}")
+        return
+    gc.set_threshold(copying.COLLECT_AFTER)
+    context.exit(launch(lambda: copying.worker_for(routes), ["route", str(file.absolute())], **options))

@@ -1,0 +1,149 @@
+"""What `tautolog work` and `tautolog route` share: the options of a worker, and its run in one or several processes."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import signal
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from tautolog.cli import logs, option_types, printing
+from tautolog.cli.errors import DONE, USAGE, Usage
+from tautolog.cli.remote import BOOTSTRAP, command_config_option
+from tautolog.client import config_names
+from tautolog.client import configs as client_config
+from tautolog.client.errors import Failed
+from tautolog.local.python import TAUTOLOG
+
+if TYPE_CHECKING:
+    from tautolog.worker import Worker
+
+Command = TypeVar("Command", bound=Callable[..., Any])
+
+_OPTIONS = (
+    click.option(
+        "--bootstrap",
+        metavar="HOST:PORT,…",
+        envvar="TAUTOLOG_BOOTSTRAP",
+        help=f"The Kafka cluster.  [default: setting of the worker, or {BOOTSTRAP}]",
+    ),
+    command_config_option,
+    click.option(
+        "--store",
+        metavar="URL",
+        envvar="TAUTOLOG_STORE",
+        show_envvar=True,
+        help="sqlite:///FILE, postgresql://USER@HOST/DATABASE, redis://HOST:PORT/N or memory:.  "
+        "[default: setting of the worker, or SQLite in this folder]",
+    ),
+    click.option(
+        "--scale", metavar="N|MIN..MAX", help="Number of processes, or a range that follows the load.  [default: 1]"
+    ),
+    click.option("--metrics", metavar="HOST:PORT", help="Serve Prometheus metrics, and /health for health checks."),
+    click.option("--status", is_flag=True, help="Show the state of the group's workers, and run none."),
+    click.option("--supervisor", type=int, hidden=True, help="The socket of the process that started this one."),
+    click.option(
+        "--history",
+        metavar="FILE",
+        type=option_types.Path(),
+        help="Write the events of the worker to FILE, for tautolog check.",
+    ),
+    click.option(
+        "--log-level",
+        type=click.Choice(["error", "warning", "info"]),
+        help="[default: the level that the application sets, or warning]",
+    ),
+)
+
+
+def worker_options(command: Command) -> Command:
+    """Add the options that `launch` takes."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def launch(
+    load: Callable[[], Worker],
+    arguments: Sequence[str],
+    *,
+    log_level: str | None,
+    command_config: Path | None,
+    status: bool,
+    supervisor: int | None,
+    **settings: str | None,
+) -> int:
+    """Run the worker that `load` returns, and return the exit code. `arguments` start the same command in another process."""
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)  # in a pipe, Python would hold back what handlers print
+    logs.start_beside_application(log_level)
+    worker = load()
+    _configure(worker, client_config.read(command_config), settings["bootstrap"])
+    for name, value in settings.items():
+        if value is not None:
+            setattr(worker, name, value)
+    if status:
+        from tautolog.cli.workers.work_status import show
+
+        asyncio.run(show(worker))
+        return DONE
+    if supervisor is not None:
+        worker.scale, worker.metrics = 1, None  # the supervisor does both
+    given = {f"--{name}": value for name, value in {"log-level": log_level, **settings}.items() if value is not None}
+    given.pop("--store", None)  # the supervisor passes it in the environment
+    options = [text for name, value in given.items() if name not in {"--scale", "--metrics"} for text in (name, value)]
+    if command_config is not None:
+        options += ["--command-config", str(command_config)]
+    return asyncio.run(run(worker, supervisor, [*TAUTOLOG, *arguments, *options]))
+
+
+def _configure(worker: Worker, from_file: dict[str, str], bootstrap: str | None = None) -> None:
+    """Take the cluster and its security from a client's file, and the tuning that the worker's own settings leave open.
+
+    The group, the start of a new group and the isolation decide which messages the handlers get, so only the program sets them.
+    """
+    from tautolog.worker import settings
+
+    if bootstrap is None and worker.bootstrap == BOOTSTRAP and "bootstrap.servers" not in from_file:
+        client_config.refuse_other_brokers(from_file)
+    security, others = client_config.split(from_file)
+    worker.bootstrap = others.pop("bootstrap.servers", worker.bootstrap)
+    if security is not None:
+        worker.kafka |= client_config.for_aiokafka(security)
+    own = {**settings.DEFAULTS, **worker.kafka, "group_id": worker.group}
+    unused = []
+    for name, text in others.items():
+        key = name.replace(".", "_")
+        if key in settings.LEAST or key in {"client_id", "client_rack"}:
+            worker.kafka.setdefault(key, config_names.typed(name, text, int if key in settings.LEAST else str))
+        elif key == "compression_type":
+            worker.kafka.setdefault(key, None if text == "none" else text)
+        elif key in {"group_id", "auto_offset_reset", "isolation_level"}:
+            unused += [name] * (text != own[key])
+        elif not config_names.is_common(name):
+            unused.append(name)
+    client_config.unused(unused, printing.problem)
+
+
+async def run(worker: Worker, supervisor: int | None, command: list[str]) -> int:
+    """Run the worker here, or `command` in several processes, until a signal. Return the exit code."""
+    from tautolog.worker import UsageError, WorkerError
+    from tautolog.worker.supervisor import follow_supervisor, limits, supervise
+
+    try:
+        if limits(worker.scale) != (1, 1):
+            return DONE if await supervise(worker, command, printing.line) else USAGE
+        loop = asyncio.get_running_loop()
+        for number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(number, worker.stop)
+        await worker.run(printing.line if supervisor is None else await follow_supervisor(supervisor, worker))
+    except UsageError as error:
+        raise Usage(str(error)) from error
+    except WorkerError as error:
+        raise Failed(str(error)) from error
+    return DONE

@@ -1,0 +1,43 @@
+"""Names the traffic that keeps a cluster together: votes, fetches of the metadata log, and heartbeats.
+
+If such a message waits behind records, a slow disk or one large request looks like a dead node. So these messages have their own
+connections, and never wait for a sync of data.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tautolog.core.runtime.node import Durable, Request
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.fetch import FetchRequest
+
+VOTES: Final = "quorum"
+METADATA_FETCHES: Final = "quorum-fetch"
+METADATA_READS: Final = "quorum-read"
+HEARTBEATS: Final = "heartbeat"
+COMPARISONS: Final = "comparison"
+
+METADATA_TOPIC_ID: Final = bytes(15) + b"\x01"
+"""The metadata log's topic id, in every cluster."""
+
+_KEYS: Final = frozenset(
+    {
+        api_keys.API_VERSIONS,
+        api_keys.VOTE,
+        api_keys.BEGIN_QUORUM_EPOCH,
+        api_keys.END_QUORUM_EPOCH,
+        api_keys.FETCH_SNAPSHOT,
+        api_keys.BROKER_REGISTRATION,
+        api_keys.BROKER_HEARTBEAT,
+    }
+)
+"""ApiVersions is among them, because it opens each connection."""
+
+
+def answer_after(request: Request) -> Durable:
+    """Return what must be durable before the answer that a handler has returned for another node."""
+    body = request.body
+    if type(body) is FetchRequest:
+        return Durable.NOTHING if body.topics and body.topics[0].topic_id == METADATA_TOPIC_ID else Durable.DATA
+    return Durable.NOTHING if request.key in _KEYS else Durable.DATA

@@ -1,0 +1,1 @@
+"""The invariants of the metadata quorum and the controller."""

@@ -1,0 +1,511 @@
+"""The decisions of the controller are legal (the model `replication-elr`), and it gives out no id twice.
+
+* A new leader is an in-sync or eligible replica on a live broker, unless an unclean election is allowed.
+* If that replica is not in sync, it has reported the most complete log, and the controller has waited for the others (`reported_logs`).
+* A replica joins the ISR only by a proposal (see `proposals`). A partition without a leader gets one as soon as it may.
+* A broker that is fenced or has restarted leaves each ISR. After an unclean shutdown, it is not eligible either.
+* Leader epochs, partition epochs, broker epochs and producer ids grow, and a topic id is used once.
+* A broker is fenced for its silence only after `broker.session.timeout.ms`. It may stop only when others lead its partitions,
+  and the other brokers know it.
+* A repeated registration changes nothing, and a second process with the id of a live broker is refused.
+* A new partition has different replicas on as many racks as possible, and those on live brokers are in sync.
+* A cordoned broker gets no replica.
+* A reassignment gets its replicas, and ends exactly when the new ones are in sync.
+* A change of `min.insync.replicas` ends the eligibility of replicas that are not in sync.
+"""
+
+# ruff: noqa: SLF001  # these checks read private state
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from copy import copy
+from functools import partial
+from typing import Any
+
+from tautolog.core.configs.definitions import Resource
+from tautolog.core.controller.partitions import UNCLEAN
+from tautolog.core.metadata import disks
+from tautolog.core.metadata.cordons import is_cordoned
+from tautolog.core.metadata.image import Image, Partition, Topic
+from tautolog.core.metadata.records import (
+    NO_LEADER,
+    BrokerRegistrationChangeRecord,
+    ConfigRecord,
+    MetadataRecord,
+    PartitionChangeRecord,
+    PartitionRecord,
+    ProducerIdsRecord,
+    RegisterBrokerRecord,
+    TopicRecord,
+    UnregisterBrokerRecord,
+)
+from tautolog.core.runtime.node import Failure, FailureKind
+from tautolog.core.runtime.ports import Instant
+from tautolog.invariants.cluster.reported_logs import ReportedLogs, needs_reports
+from tautolog.invariants.observer import Node, Observer, Rule, around
+from tautolog.invariants.replicas.proposals import Proposals
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.alter_partition import AlterPartitionRequest
+from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
+from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest
+from tautolog.protocol.messages.report_logs import ReportLogsRequest
+from tautolog.sim.guarantees import Guarantee
+
+
+class Decisions(Rule):
+    """Compares the controller's image before and after each write."""
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._topic_ids: set[bytes] = set()
+        self._processes: dict[tuple[int, int], Node] = {}
+        """The process that has each broker epoch."""
+        self._heard_ms: dict[tuple[Node, int], int] = {}
+        self._alive: set[tuple[int, int]] = set()
+        """The epoch of the quorum and the broker epoch of each accepted heartbeat."""
+        self._proposal: Proposals | None = None
+        self._lost: int | None = None
+        self._emptied: int | None = None
+        """The broker whose records the current request declares as lost."""
+        self._unclean = False
+        self._reported = ReportedLogs()
+        self._refused = False
+        """Whether the last call of any node has ended with a refused connection."""
+        self._offsets: dict[tuple[Node, int], int] = {}
+        """The highest metadata offset in the heartbeats of each broker."""
+        self._moved: dict[tuple[Node, int, int], int] = {}
+        """The offset that has moved the partitions of a stopping broker, for each epoch of the quorum and broker epoch."""
+
+    def watch(self, node: Node) -> None:
+        """Observe the methods of the controller, because its own broker calls them without a request."""
+        broker = node.broker
+
+        def lead(lead: Callable[[], None]) -> None:
+            self.observer.leads(node)
+            if broker.quorum.log.epoch_at(broker.metadata.end_offset - 1) != broker.quorum.epoch:
+                text = "the controller is active before it has applied the records of earlier controllers"
+                node.fail(text, Guarantee.METADATA_SURVIVES)
+            self._heard_ms.update(((node, node_id), node.now_ms) for node_id in broker.image.brokers)
+            lead()
+
+        around(broker.controller, "lead", lead)
+        around(broker.controller, "write", partial(self._write, node))
+        around(broker.partitions, "alter", partial(self._alter, node))
+        around(broker.partitions, "elect", partial(self._elect, node))
+        around(broker.partitions, "reassign", partial(_reassign, node))
+        around(broker.controller, "allocate_producer_ids", partial(_allocate, node))
+        around(broker.controller, "_topic_records", partial(_place, node))
+        around(broker.brokers, "register", partial(self._register, node))
+        around(broker.brokers.by_logs, "report", partial(self._report, node))
+        around(broker.brokers, "unregister", self._unregister)
+        around(broker.brokers, "heartbeat", partial(self._heartbeat, node))
+        around(broker.brokers, "fence", partial(self._fence, node))
+
+    def look(self, node: Node) -> None:
+        """No two processes have the same broker epoch. A former controller keeps nothing that its next term would take for true."""
+        brokers = node.broker.brokers
+        if node.broker.quorum.leader is None and (
+            brokers._sessions or brokers._stopping or node.broker.controller._waiting
+        ):
+            node.fail("a former controller keeps sessions of brokers, or requests", Guarantee.ONE_CONTROLLER)
+        epoch = node.broker.lifecycle.epoch
+        if epoch >= 0 and self._processes.setdefault((node.node_id, epoch), node) is not node:
+            node.fail(f"broker {node.node_id} has epoch {epoch} again after a restart", Guarantee.UNIQUE_IDS)
+
+    def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002  # the signature of a rule
+        """Notice the outcome of a probe."""
+        if node.step == "answered":
+            self._refused = isinstance(arguments[1], Failure) and arguments[1].kind is FailureKind.REFUSED
+
+    # requests
+
+    def _alter(self, node: Node, alter: Callable[..., Any], body: AlterPartitionRequest) -> Any:
+        proposals = self._proposal = Proposals(node, body)
+        answer = alter(body)
+        self._proposal = None
+        proposals.check(answer)
+        return answer
+
+    def _elect(self, node: Node, elect: Callable[..., Any], partitions: Iterable[Any], kind: int) -> Any:
+        self._unclean = kind == UNCLEAN
+        answer = elect(partitions, kind)
+        self._unclean = False
+        for (topic, index), refusal in answer.items():
+            state = topic.partitions[index]
+            if refusal is None and (
+                state.leader == NO_LEADER if kind == UNCLEAN else state.leader != state.replicas[0]
+            ):
+                node.fail(
+                    f"{topic.name}-{index}: an election is confirmed, but {_described(state)}", Guarantee.ADMIN_CHANGES
+                )
+        return answer
+
+    def _register(self, node: Node, register: Callable[..., Any], body: BrokerRegistrationRequest) -> Any:
+        known = node.broker.controller.image.brokers.get(body.broker_id)
+        self._lost = None if known is None or known.epoch == body.previous_broker_epoch else body.broker_id
+        alive = known is not None and not known.fenced and (node.broker.quorum.epoch, known.epoch) in self._alive
+        self._emptied = body.broker_id if known is not None and known.log_dirs != body.log_dirs else None
+        answer = register(body)
+        self._lost = self._emptied = None
+        if answer is ErrorCode.DUPLICATE_BROKER_REGISTRATION and not (
+            known and alive and known.log_dirs != body.log_dirs
+        ):
+            node.fail(
+                f"broker {body.broker_id} is refused as a duplicate of a process that has ended", Guarantee.PROGRESS
+            )
+        if known is None or isinstance(answer, ErrorCode):
+            return answer
+        if known.incarnation_id == body.incarnation_id:
+            if answer != known.epoch:
+                node.fail(
+                    f"broker {body.broker_id} repeats its registration, and gets a new epoch", Guarantee.UNIQUE_IDS
+                )
+        elif alive and known.log_dirs != body.log_dirs:
+            node.fail(f"a process with another disk replaces the live broker {body.broker_id}", Guarantee.UNIQUE_IDS)
+        return answer
+
+    def _report(self, node: Node, report: Callable[..., ErrorCode], body: ReportLogsRequest) -> ErrorCode:
+        named = list(self._reported.note(node, body))
+        error = report(body)
+        for topic, index in () if error else named:
+            self._check_waits(node, topic, index)
+        return error
+
+    def _check_waits(self, node: Node, topic: Topic, index: int) -> None:
+        unclean = _setting(node, topic, "unclean.leader.election.enable") == "true"
+        state = topic.partitions[index]
+        if needs_reports(node, state) and self._reported.must_have_leader(node, topic, index, unclean=unclean):
+            node.fail(f"{topic.name}-{index} gets no leader after the reports: {_described(state)}", Guarantee.PROGRESS)
+
+    def _check_has_leaders(self, node: Node, image: Image, node_id: int) -> None:
+        """A broker that returns leads the partitions that have waited for it."""
+        for topic in image.topics.values():
+            for index, state in enumerate(topic.partitions):
+                if state.leader != NO_LEADER or node_id not in state.replicas or not _is_active(image, node_id):
+                    continue
+                unclean = _setting(node, topic, "unclean.leader.election.enable") == "true"
+                if needs_reports(node, state):
+                    self._check_waits(node, topic, index)
+                elif unclean or node_id in ([*state.isr, *state.elr] or state.last_known_elr):
+                    text = f"{topic.name}-{index} gets no leader when broker {node_id} returns: {_described(state)}"
+                    node.fail(text, Guarantee.PROGRESS)
+
+    def _unregister(self, unregister: Callable[[int], Any], node_id: int) -> Any:
+        self._lost = node_id
+        answer = unregister(node_id)
+        self._lost = None
+        return answer
+
+    def _heartbeat(self, node: Node, heartbeat: Callable[..., Any], body: BrokerHeartbeatRequest, *rest: Any) -> Any:
+        known = copy(node.broker.controller.image.brokers.get(body.broker_id))
+        answer = heartbeat(body, *rest)
+        if answer.error_code:
+            return answer
+        key = node, body.broker_id
+        self._offsets[key] = max(self._offsets.get(key, -1), body.current_metadata_offset)
+        if known is None or known.epoch != body.broker_epoch:
+            text = f"a heartbeat of broker {body.broker_id} is accepted with the old epoch {body.broker_epoch}"
+            node.fail(text, Guarantee.FENCED_BROKER)
+        if known.fenced and not answer.is_fenced and (body.want_fence or body.current_metadata_offset < known.epoch):
+            node.fail(f"broker {body.broker_id} is unfenced before it is ready", Guarantee.FENCED_BROKER)
+        if body.want_shut_down:  # after a failed write, the controller may count from an earlier offset
+            self._moved.setdefault((node, node.broker.quorum.epoch, known.epoch), -1)
+        if answer.should_shut_down and not known.fenced:
+            _may_stop(node, body.broker_id)
+            self._others_know(node, known.epoch)
+        self._heard_ms[node, body.broker_id] = node.now_ms
+        self._alive.add((node.broker.quorum.epoch, known.epoch))
+        return answer
+
+    def _others_know(self, node: Node, broker_epoch: int) -> None:
+        """Else they would send their clients to a broker that has stopped."""
+        quorum = node.broker.quorum
+        moved = self._moved.get((node, quorum.epoch, broker_epoch), -1)
+        for other in node.broker.controller.image.brokers.values():
+            fetched = quorum.leader and quorum.leader.progress.get(other.node_id)
+            known = max(self._offsets.get((node, other.node_id), -1), fetched.high_watermark - 1 if fetched else -1)
+            if other.active and other.node_id != node.node_id and known < moved:
+                node.fail(f"a broker may stop before broker {other.node_id} knows the new leaders", Guarantee.PROGRESS)
+
+    def _fence(self, node: Node, fence: Callable[..., None], node_id: int, epoch: int, *rest: Any) -> None:
+        controller = node.broker.controller
+        known = controller.image.brokers.get(node_id)
+        was_fenced = known is None or known.fenced
+        fence(node_id, epoch, *rest)
+        if known is not None and known.fenced and not was_fenced:
+            if known.epoch != epoch:
+                node.fail(f"broker {node_id} is fenced in place of its former process", Guarantee.NO_EARLY_EXPIRY)
+            if node.step == "answered" and not self._refused and node_id != node.node_id:
+                node.fail(f"broker {node_id} is fenced, although it may be alive", Guarantee.NO_EARLY_EXPIRY)
+        silent_ms = node.now_ms - self._heard_ms.get((node, node_id), 0)
+        by_timer = node.step == "wake" and known is not None and known.fenced and not was_fenced
+        if by_timer and 0 < silent_ms < controller.config.get_int("broker.session.timeout.ms"):
+            node.fail(f"broker {node_id} is fenced {silent_ms} ms after its last heartbeat", Guarantee.NO_EARLY_EXPIRY)
+
+    # records
+
+    def _write(self, node: Node, write: Callable[..., Any], records: Sequence[MetadataRecord], *values: Any) -> Any:
+        image = node.broker.controller.image
+        changed = {
+            (image.by_id[record.topic_id], record.partition_id): None
+            for record in records
+            if isinstance(record, PartitionChangeRecord)
+        }
+        before = [(topic, index, copy(topic.partitions[index])) for topic, index in changed]
+        others = [record for record in records if not _only_marks(image, record)]
+        for record in others:
+            self._is_new(node, image, record)
+        refusal = write(records, *values)
+        if refusal is not None:
+            if self._proposal is not None:
+                self._proposal.unwritten = True
+            return refusal
+        configures = any(isinstance(record, ConfigRecord) for record in records)
+        for topic, index, old in before:
+            self._check_change(node, topic, index, old, configures=configures)
+        for record in others:
+            if isinstance(record, TopicRecord):
+                self._topic_ids.add(record.topic_id)
+            elif isinstance(record, PartitionRecord):
+                _check_new_partition(node, image, record)
+            elif isinstance(record, ConfigRecord) and record.name == "min.insync.replicas":
+                _check_nobody_is_eligible(node, image, record)
+            elif isinstance(record, BrokerRegistrationChangeRecord) and record.in_controlled_shutdown:
+                controller = node.broker.controller
+                self._moved.setdefault((node, controller.quorum.epoch, record.broker_epoch), controller.next_offset - 1)
+                _check_stopping(node, image, record.broker_id, before)
+            elif isinstance(record, BrokerRegistrationChangeRecord) and record.fenced < 0:
+                self._check_has_leaders(node, image, record.broker_id)
+            elif isinstance(record, (RegisterBrokerRecord, UnregisterBrokerRecord)) or (
+                isinstance(record, BrokerRegistrationChangeRecord) and record.fenced > 0
+            ):
+                self._has_left(node, image, record.broker_id)
+        return None
+
+    def _is_new(self, node: Node, image: Image, record: MetadataRecord) -> None:
+        if isinstance(record, TopicRecord) and record.topic_id in self._topic_ids:
+            node.fail(f"topic {record.name} gets the id of an earlier topic", Guarantee.UNIQUE_IDS)
+        if isinstance(record, ProducerIdsRecord) and record.next_producer_id <= image.next_producer_id:
+            node.fail(f"the producer ids from {record.next_producer_id} on are given out again", Guarantee.UNIQUE_IDS)
+        if isinstance(record, RegisterBrokerRecord):
+            known = image.brokers.get(record.broker_id)
+            if known is not None and record.broker_epoch <= known.epoch:
+                text = f"broker {record.broker_id} gets epoch {record.broker_epoch}, after {known.epoch}"
+                node.fail(text, Guarantee.UNIQUE_IDS)
+
+    def _has_left(self, node: Node, image: Image, node_id: int) -> None:
+        for topic in image.topics.values():
+            for index, state in enumerate(topic.partitions):
+                if node_id in state.isr or node_id == state.leader:
+                    text = f"{topic.name}-{index}: broker {node_id} is fenced or has restarted, and stays in sync"
+                    node.fail(text, Guarantee.FENCED_BROKER)
+                if node_id == self._lost and node_id in state.elr:
+                    text = f"{topic.name}-{index}: broker {node_id} may have lost records, and stays eligible"
+                    node.fail(text, Guarantee.RECORDS_SURVIVE)
+
+    def _check_change(self, node: Node, topic: Topic, index: int, old: Partition, *, configures: bool) -> None:
+        image, new = node.broker.controller.image, topic.partitions[index]
+
+        def fail(text: str, guarantee: Guarantee = Guarantee.RECORDS_SURVIVE) -> None:
+            node.fail(f"{topic.name}-{index}: {text}; before: {_described(old)}; after: {_described(new)}", guarantee)
+
+        members = [*new.isr, *new.elr]
+        if len(set(members)) < len(members) or not set(members) <= set(new.replicas):
+            fail("the in-sync and eligible replicas are not different replicas")
+        if new.leader != NO_LEADER and new.leader not in new.isr:
+            fail("the leader is not in sync")
+        # A late fetch of a removed replica must not count if the replica is added again.
+        elects = new.leader != old.leader or not set(old.replicas) <= set(new.replicas)
+        if new.leader_epoch < old.leader_epoch + elects or new.partition_epoch <= old.partition_epoch:
+            fail("an epoch does not grow", Guarantee.UNIQUE_IDS)
+        if problem := _wrong_move(old, new):
+            fail(problem)
+        # A last leader with a new disk has nothing, so another replica takes its place.
+        heirs = {*old.replicas} - {*old.adding, self._emptied}
+        replaced = self._emptied in {old.leader, *old.isr, *old.last_known_elr} and bool(heirs)
+        by_logs = needs_reports(node, new if new.leader == NO_LEADER else old)
+        allowed = self._unclean or _setting(node, topic, "unclean.leader.election.enable") == "true"
+        if problem := _wrong_last_leader(image, old, new, self._lost, replaced=replaced, by_logs=by_logs):
+            fail(problem)
+        compared = by_logs and old.leader == NO_LEADER != new.leader and new.leader not in old.isr
+        compared = compared and not self._unclean and new.replicas == old.replicas
+        if compared and (problem := self._reported.wrong_election(node, topic, index, old, unclean=allowed)):
+            fail(problem)
+        if old.recovering and not new.recovering and self._proposal is None:
+            fail("the leader of an unclean election need not recover any more")
+        if old.leader != NO_LEADER and new.leader == NO_LEADER:
+            if not new.isr and old.leader in new.replicas and new.last_known_elr != [old.leader] and not replaced:
+                fail("the last leader is forgotten")
+            live = [one for one in new.replicas if one != self._lost and _is_active(image, one)]
+            if live and allowed and not by_logs:
+                fail("no leader is elected, although an unclean election is allowed", Guarantee.PROGRESS)
+        complete = [one for one in (*old.isr, *old.elr) if one != self._lost]
+        joined = [one for one in new.isr if one not in old.isr]
+        for node_id in joined if new.leader in {old.leader, NO_LEADER} else [*joined, new.leader]:
+            if node_id not in image.brokers or not image.brokers[node_id].active:
+                fail(f"broker {node_id} is fenced or stops, but leads or joins the ISR", Guarantee.FENCED_BROKER)
+        if self._proposal is None and (set(joined) - {new.leader} or not set(new.elr) <= set(complete)):
+            fail("a replica becomes in sync or eligible without a proposal")
+        if self._proposal is None and new.leader != NO_LEADER and new.leader not in complete:
+            last_resort = not set(complete) & set(new.replicas) and (replaced or new.leader in old.last_known_elr)
+            if not last_resort and not allowed and not compared:
+                fail("the election is unclean, and no config or request allows it")
+            if not new.recovering:
+                fail("the leader of an unclean election does not have to recover")
+            if any(one in new.replicas and _is_active(image, one) for one in complete):
+                if by_logs:
+                    return  # it has a longer log. The election counts as clean, so `replication` demands all committed records
+                fail("the election is unclean, although a live replica has all committed records")
+            self.observer.committed_of(topic.name, topic.topic_id, index).unclean.append(new.leader_epoch)
+            return
+        if not configures:
+            enough = len(new.isr) >= min(int(_setting(node, topic, "min.insync.replicas")), len(new.replicas))
+            eligible = set() if enough else set(complete) & set(new.replicas) - set(new.isr)
+            if set(new.elr) != eligible:
+                fail(f"the eligible replicas should be {sorted(eligible)}")
+
+
+def _only_marks(image: Image, record: MetadataRecord) -> bool:
+    """Whether a registration is written again, and says nothing new except whether the disk works."""
+    known = image.brokers.get(record.broker_id) if isinstance(record, RegisterBrokerRecord) else None
+    return known is not None and record == disks.marked(known, offline=not disks.is_offline(known))
+
+
+def _is_active(image: Image, node_id: int) -> bool:
+    known = image.brokers.get(node_id)
+    return known is not None and not known.fenced and not known.in_controlled_shutdown
+
+
+def _check_stopping(node: Node, image: Image, node_id: int, before: list[tuple[Topic, int, Partition]]) -> None:
+    """A broker that stops leaves each ISR, unless it is the last one in it."""
+    for topic, index, old in before:
+        if old.isr == [node_id]:
+            node.fail(
+                f"{topic.name}-{index} loses its last in-sync replica before its broker stops", Guarantee.PROGRESS
+            )
+    for topic in image.topics.values():
+        for index, state in enumerate(topic.partitions):
+            if node_id in state.isr and len(state.isr) > 1:
+                node.fail(f"{topic.name}-{index}: broker {node_id} stops, and stays in sync", Guarantee.FENCED_BROKER)
+
+
+def _wrong_last_leader(
+    image: Image, old: Partition, new: Partition, lost: int | None, *, replaced: bool, by_logs: bool
+) -> str | None:
+    """Why a partition without a leader might never get one again, or None."""
+    if new.leader != NO_LEADER:
+        return "a former leader stays the last known one" if new.last_known_elr else None
+    waited_for = [*new.isr, *new.elr] or new.last_known_elr
+    if any(_is_active(image, one) and one != lost for one in (new.isr if by_logs else waited_for)):
+        return "no leader is elected, although a live replica may lead"
+    if not set(waited_for) & set(new.replicas):
+        return "no replica that may lead is left"
+    if (
+        old.leader == NO_LEADER
+        and set(old.last_known_elr) & set(new.replicas) - set(new.last_known_elr)
+        and not replaced
+    ):
+        return "the last leader is forgotten"
+    return None
+
+
+def _may_stop(node: Node, node_id: int) -> None:
+    image = node.broker.controller.image
+    for topic in image.topics.values():
+        for index, state in enumerate(topic.partitions):
+            if state.leader == node_id and any(one != node_id and _is_active(image, one) for one in state.replicas):
+                node.fail(f"broker {node_id} may stop, but still leads {topic.name}-{index}", Guarantee.PROGRESS)
+
+
+def _allocate(node: Node, allocate: Callable[[int, int], Any], node_id: int, epoch: int) -> Any:
+    image = node.broker.controller.image
+    free, first = image.next_producer_id, allocate(node_id, epoch)
+    if isinstance(first, int) and not free <= first < image.next_producer_id:
+        node.fail(f"broker {node_id} gets the producer ids from {first} on, but {free} is next", Guarantee.UNIQUE_IDS)
+    return first
+
+
+def _place(node: Node, place: Callable[[Any], Any], topic: Any) -> Any:
+    """Replicas go to live brokers without a cordon, and to different racks, as long as there are some."""
+    image, records = node.broker.controller.image, place(topic)
+    free = [one for one in image.brokers.values() if not is_cordoned(image, one.node_id)]
+    live = {one.node_id: one.rack for one in free if _is_active(image, one.node_id)}
+    live = {one: live[one] for one in disks.working(image, live)} or live
+    for record in records:
+        if isinstance(record, PartitionRecord) and any(is_cordoned(image, one) for one in record.replicas):
+            text = f"{topic.name}-{record.partition_id} is placed on {record.replicas}, with a cordoned broker"
+            node.fail(text, Guarantee.ADMIN_CHANGES)
+        if isinstance(record, PartitionRecord) and not topic.assignments:
+            racks, count = [live[one] for one in record.replicas if one in live], len(record.replicas)
+            if len(racks) < min(count, len(live)) or len(set(racks)) < min(count, len(set(live.values()))):
+                text = f"{topic.name}-{record.partition_id} is placed on {record.replicas}"
+                node.fail(f"{text}, but the live brokers have the racks {live}", Guarantee.ADMIN_CHANGES)
+    return records
+
+
+def _check_new_partition(node: Node, image: Image, record: PartitionRecord) -> None:
+    live = disks.working(image, record.replicas) or [one for one in record.replicas if _is_active(image, one)]
+    if len(set(record.replicas)) < len(record.replicas) or record.isr != live or [record.leader] != live[:1]:
+        name = f"{image.by_id[record.topic_id].name}-{record.partition_id}"
+        text = f"{name} begins with the replicas {record.replicas}, the ISR {record.isr} and leader {record.leader}"
+        node.fail(f"{text}, but {live} are alive", Guarantee.FENCED_BROKER)
+
+
+def _check_nobody_is_eligible(node: Node, image: Image, record: ConfigRecord) -> None:
+    """With a smaller minimum, a leader commits records that the eligible replicas lack."""
+    for topic in image.topics.values():
+        own = record.resource_type == Resource.TOPIC
+        if topic.name == record.resource_name if own else record.name not in topic.configs:
+            for index, state in enumerate(topic.partitions):
+                if state.elr and state.leader != NO_LEADER:
+                    text = f"{topic.name}-{index}: {state.elr} stay eligible after a change of {record.name}"
+                    node.fail(text, Guarantee.RECORDS_SURVIVE)
+
+
+def _reassign(node: Node, reassign: Callable[..., Any], targets: Any, **options: Any) -> Any:
+    states = {(topic, index): topic.partitions[index] for topic, index in targets}
+    originals = {key: [one for one in state.replicas if one not in state.adding] for key, state in states.items()}
+    factors = {key: len(state.replicas) - len(state.removing) for key, state in states.items()}
+    present = {key: state.replicas for key, state in states.items()}
+    refusals = reassign(targets, **options)
+    for (topic, index), state in states.items():
+        added = set(state.replicas) - set(present[topic, index])
+        if any(is_cordoned(node.broker.controller.image, one) for one in added):
+            node.fail(f"{topic.name}-{index} moves to a cordoned broker: {_described(state)}", Guarantee.ADMIN_CHANGES)
+        original = originals[topic, index]
+        wanted = list(targets[topic, index] or original)
+        goal = [one for one in state.replicas if one not in state.removing]
+        factor = factors[topic, index]
+        if refusals[topic, index] is None and targets[topic, index] and not options["resize"] and len(wanted) != factor:
+            node.fail(f"{topic.name}-{index} gets another replication factor than {factor}", Guarantee.ADMIN_CHANGES)
+        back = {one for one in state.replicas if one not in state.adding}  # the replicas after a cancellation
+        if refusals[topic, index] is None and (goal != wanted or back not in (set(original), set(wanted))):
+            text = f"{topic.name}-{index} must move from {original} to {wanted}, but has {_described(state)}"
+            node.fail(text, Guarantee.ADMIN_CHANGES)
+    return refusals
+
+
+def _wrong_move(old: Partition, new: Partition) -> str | None:
+    """Why a change ends a reassignment too early or too late, or None."""
+    original = set(old.replicas) - set(old.adding)
+    if original - set(new.replicas):
+        needed = set(new.replicas) - (original if len(new.replicas) >= len(original) else set())
+        if not needed <= {*old.isr, *new.isr}:
+            return "the old replicas are removed before the new ones are in sync"
+    moves = new.adding or new.removing
+    if moves and set(new.isr) - set(old.isr) - {new.leader} and set(new.replicas) - set(new.removing) <= set(new.isr):
+        return "the reassignment does not end, although all new replicas are in sync"
+    return None
+
+
+def _setting(node: Node, topic: Topic, name: str) -> str:
+    layers = topic.configs, node.broker.controller.image.configs.get((Resource.BROKER, ""), {})
+    text = next((layer[name] for layer in layers if name in layer), None) or node.broker.config.text(name)
+    return str(text).strip().lower()
+
+
+def _described(state: Partition) -> str:
+    epochs = f"epochs {state.leader_epoch} and {state.partition_epoch}"
+    move = f" (adding {state.adding}, removing {state.removing})" if state.adding or state.removing else ""
+    return f"leader {state.leader}, {epochs}, replicas {state.replicas}{move}, ISR {state.isr}, eligible {state.elr}"

@@ -1,0 +1,1 @@
+"""The invariants of groups, share groups and transactions."""

@@ -1,0 +1,246 @@
+"""A coordinator serves only what it has loaded in its present leader epoch, and a change that is not in its log has not happened.
+
+The next change of a group often repairs such a mistake before a load would show it. So these checks wrap the calls that change a group.
+"""
+
+# ruff: noqa: SLF001  # these checks compare private state
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from tautolog.core.coordinator.journal import Journal
+from tautolog.core.groups.classic.group import ClassicGroup, GroupState
+from tautolog.core.groups.classic.subscription import owned_by, read_assignment
+from tautolog.core.groups.consumer.group import ConsumerGroup
+from tautolog.core.groups.epoch_group import EpochGroup
+from tautolog.core.groups.group import Group
+from tautolog.core.groups.share.group import ShareGroup
+from tautolog.core.groups.share.partitions import SharePartitions
+from tautolog.core.groups.share.states import DELETE, INITIALIZE, Errors
+from tautolog.core.groups.streams.group import StreamsGroup
+from tautolog.core.runtime.ports import Instant
+from tautolog.invariants.loading import timers
+from tautolog.invariants.observer import Node, Observer, Rule, around
+from tautolog.protocol.errors import ErrorCode
+from tautolog.sim.guarantees import Guarantee
+
+_GO_ON: Final = (ErrorCode.MEMBER_ID_REQUIRED, ErrorCode.GROUP_MAX_SIZE_REACHED)
+"""A JoinGroup with one of these errors may have created its group, or removed a member."""
+
+
+class Journals(Rule):
+    """Checks the journals of all three coordinators."""
+
+    def watch(self, node: Node) -> None:
+        """See `Rule.watch`."""
+        broker = node.broker
+        for journal in (broker.groups.journal, broker.transactions.journal, broker.share_coordinator.journal):
+            around(journal, "check", partial(self._serve, node, journal, writes=False))
+            around(journal, "write", partial(self._serve, node, journal, writes=True))
+
+    @staticmethod
+    def _serve(
+        node: Node, journal: Journal, call: Callable[..., ErrorCode], name: str, *rest: Any, writes: bool
+    ) -> ErrorCode:
+        partition = journal.partition(name)
+        enough = not writes or (partition is not None and partition.has_quorum())
+        error = call(name, *rest)
+        if error:
+            return error
+        index = -1 if partition is None else partition.index
+        loaded = None if index in journal.unread else (journal._sources.get(index), journal.epochs.get(index))
+        if partition is None or not partition.leads or loaded != (partition.log, partition.leader_epoch):
+            text = f"it serves {name[:200]}, but has not loaded {journal._topic}-{index} as the present leader"
+            node.fail(text, Guarantee.RESTORED)
+        if not enough:
+            node.fail(f"it writes {journal._topic}-{index} with too few in-sync replicas", Guarantee.RECORDS_SURVIVE)
+        return error
+
+
+class GroupChanges(Rule):
+    """Compares a group before and after each call that may change it."""
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._refused: Counter[Node] = Counter()
+        self._changed: set[Node] = set()
+        self._creations: Counter[Node] = Counter()
+
+    def watch(self, node: Node) -> None:
+        """See `Rule.watch`."""
+        groups = node.broker.groups
+
+        def write(write: Callable[..., ErrorCode], *arguments: Any) -> ErrorCode:
+            error = write(*arguments)
+            self._refused[node] += bool(error)
+            self._changed.add(node)
+            return error
+
+        def of_request(*arguments: Any) -> str:
+            return str(arguments[-1].body.group_id)
+
+        def of_group(group: Group, *_: Any) -> str:
+            return group.group_id
+
+        all_steps = groups.heartbeats, groups.share_heartbeats, groups.streams_heartbeats
+        for owner, name, group_id in (
+            *((steps, "heartbeat", of_request) for steps in all_steps),
+            *((steps, "remove", of_group) for steps in all_steps),
+            *((groups.share_heartbeats, name, of_group) for name in ("initialize", "set_partitions")),
+            (groups.joining, "join", of_request),
+            (groups.membership, "sync", of_request),
+            (groups.offsets, "commit", lambda group_id, *_: group_id),
+            (groups, "_delete", of_group),
+        ):
+            around(owner, name, partial(self._change, node, name, group_id))
+        around(groups.journal, "write", write)
+        around(groups.streams_heartbeats._topic_creation, "create_as_given", partial(self._create, node))
+        around(groups.rebalances, "complete_join", partial(self._complete_join, node))
+        around(groups.share_heartbeats._states, "_change", partial(_after_commit, node))
+
+    def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002  # any step
+        """Check the timers after each write. The next request of a member may set one that is missing."""
+        if node in self._changed:
+            self._changed.remove(node)
+            for problem in timers.of_groups(node.broker):
+                node.fail(problem, Guarantee.PROGRESS)
+
+    def _change(
+        self, node: Node, name: str, id_of: Callable[..., str], call: Callable[..., Any], *arguments: Any
+    ) -> Any:
+        groups, group_id, refused = node.broker.groups.groups, id_of(*arguments), self._refused[node]
+        old = groups.get(group_id)
+        if name == "set_partitions" and isinstance(old, ShareGroup) and len(old.unwritten) > old._owed:
+            return call(*arguments)  # a part of `initialize`, whose other changes a refusal takes back, too
+        before = _state(old)
+        result = call(*arguments)
+        new, error = groups.get(group_id), getattr(result, "error_code", result)
+        after, what = _state(new), f"group {group_id[:200]}"
+        if error and error not in _GO_ON and error != ErrorCode.UNKNOWN_SERVER_ERROR:
+            creates = old is not new and isinstance(new, ClassicGroup) and error != ErrorCode.COORDINATOR_NOT_AVAILABLE
+            if not creates and (field := next((key for key in before if before[key] != after.get(key)), None)):
+                text = f"{what} answers a {name.strip('_')} with {ErrorCode(error).name}, but has changed its {field}"
+                node.fail(text, Guarantee.RESTORED)
+        # After a join, a group that cannot become a classic one stays as it is.
+        if not error and self._refused[node] > refused and not (name == "join" and isinstance(old, ConsumerGroup)):
+            node.fail(f"{what} confirms a {name.strip('_')} that its log has refused", Guarantee.CONFIRMED_IS_COMMITTED)
+        if old is not None and name not in {"commit", "_delete"} and before["offsets"] != after.get("offsets"):
+            node.fail(f"{what} loses offsets by a {name}", Guarantee.COMMITTED_OFFSETS)
+        if isinstance(new, EpochGroup) and len(new.unwritten) > new._owed:
+            node.fail(f"{what} keeps a change that is not in its log", Guarantee.RESTORED)
+        if old is not None and new is not None and old is not new and (problem := _of_conversion(node, old, new)):
+            node.fail(f"{what} becomes a {new.type} group, but {problem}", Guarantee.ONE_OWNER)
+        self._refused[node] = refused  # the caller of this call has been told
+        return result
+
+    def _create(
+        self, node: Node, create: Callable[..., None], topics: Any, then: Callable[[Any], None], *rest: Any
+    ) -> None:
+        def created(errors: Any) -> None:
+            self._creations[node] -= 1
+            then(errors)
+            for group in () if self._creations[node] else node.broker.groups.groups.values():
+                if isinstance(group, StreamsGroup) and group.creating:
+                    node.fail(f"group {group.group_id} would never create its topics again", Guarantee.PROGRESS)
+
+        self._creations[node] += 1
+        create(topics, created, *rest)
+
+    def _complete_join(self, node: Node, complete_join: Callable[[ClassicGroup], None], group: ClassicGroup) -> None:
+        refused = self._refused[node]
+        complete_join(group)
+        if not group.members and group.state_since_ms != node.broker.now.wall_ms:
+            node.fail(
+                f"the offsets of the empty group {group.group_id} expire from an earlier time",
+                Guarantee.NO_EARLY_EXPIRY,
+            )
+        if self._refused[node] > refused and group not in node.broker.groups.rebalances._emptied._later:
+            node.fail(f"nothing repeats the refused record of the empty group {group.group_id}", Guarantee.RESTORED)
+
+
+def _after_commit(node: Node, change: Callable[..., None], api: Any, group_id: str, bodies: Any, then: Any) -> None:
+    """A group coordinator changes the states of share-partitions only when its successor would know of it, and in order."""
+    states, partition = node.broker.groups.share_heartbeats._states, node.broker.groups.journal.partition(group_id)
+    waits = partition is not None and partition.high_watermark < partition.log.end_offset
+    send = states._send
+    if states._open[(INITIALIZE if api == DELETE else DELETE)[0], group_id]:
+        node.fail(f"share group {group_id} deletes and initializes states at the same time", Guarantee.SHARED_RECORDS)
+
+    def early(*_: Any) -> None:
+        text = f"share group {group_id} changes its states before its own record is committed"
+        node.fail(text, Guarantee.CONFIRMED_IS_COMMITTED)
+
+    def ended(errors: Errors) -> None:
+        group = node.broker.groups.groups.of_type(ShareGroup, group_id)
+        before = SharePartitions() if group is None else group.partitions
+        then(errors)
+        after = before if group is None else group.partitions
+        for part in filter(errors.get, errors):
+            if part in after.initialized - before.initialized or (
+                api == DELETE and part[0] in before.deleting - after.deleting
+            ):
+                text = f"share group {group_id} takes a change of its states for done after {errors[part].name}"
+                node.fail(text, Guarantee.SHARED_RECORDS)
+
+    vars(states).update(_send=early if waits else send)
+    try:
+        change(api, group_id, bodies, ended)
+    finally:
+        vars(states).update(_send=send)
+
+
+def _state(group: Group | None) -> dict[str, object]:
+    """A copy of what a request can change."""
+    if group is None:
+        return {"type": None}
+    state: dict[str, object] = {"type": group.type, "offsets": {name: dict(of) for name, of in group.offsets.items()}}
+    if isinstance(group, ClassicGroup):
+        state["generation"] = group.generation, group.state, group.leader_id, dict(group.pending_syncs)
+        state["members"] = [
+            (name, one, one.protocols, one.assignment, one.session_timer, one.session_timeout_ms)
+            for name, one in group.members.items()
+        ]
+    elif isinstance(group, EpochGroup):
+        state["epochs"] = group.epoch, group.topics_hash, group.assignment_epoch, group.assigned_ms
+        for name in ("members", "assignments", "targets", "matches", "static"):
+            state[name] = dict(getattr(group, name, ()))
+        state["share-partitions"] = group.partitions if isinstance(group, ShareGroup) else None
+    return state
+
+
+def _of_conversion(node: Node, old: Group, new: Group) -> str | None:
+    """The members keep their partitions, and no former epoch becomes valid again."""
+    if isinstance(old, ClassicGroup) and old.state is not GroupState.DEAD:
+        return "the classic group is not closed"
+    if isinstance(old, ConsumerGroup) and isinstance(new, ClassicGroup) and old.members and new.generation < old.epoch:
+        return f"goes from epoch {old.epoch} to generation {new.generation}"
+    if isinstance(old, ClassicGroup) and isinstance(new, ConsumerGroup) and old.members:
+        topics = node.broker.image.topics
+        sender = node.request.body.member_id if node.request else None
+        # Of two members that claim a partition, only one can keep it, and this request may have removed that one.
+        gone = [one for member_id, one in old.members.items() if member_id not in new.members]
+        released = {
+            (topics[name].topic_id, index)
+            for one in gone
+            for name, index in (*read_assignment(one.assignment), *owned_by(one.protocols[0][1]))
+            if name in topics
+        }
+        for member_id in new.members:
+            if member_id != sender and member_id in old.members:
+                member, current = old.members[member_id], new.assignments[member_id]
+                had, claimed = (
+                    {
+                        (topics[name].topic_id, index)
+                        for name, index in partitions
+                        if name in topics and 0 <= index < len(topics[name].partitions)
+                    }
+                    for partitions in (read_assignment(member.assignment), owned_by(member.protocols[0][1]))
+                )
+                keeps = had <= current.assigned.keys() <= had | claimed and claimed - released <= new.in_use.keys()
+                if not keeps or current.epoch != old.generation or new.epoch < old.generation:
+                    return f"{member_id} does not keep its partitions and its generation"
+    return None

@@ -1,0 +1,213 @@
+"""Recovers a log from a copy of its files, and compares two logs."""
+
+# ruff: noqa: SLF001  # these checks compare private state
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from itertools import pairwise
+from typing import Any, Final
+
+import attrs
+
+from tautolog.common.steps import Steps
+from tautolog.core.broker import Broker
+from tautolog.core.log import checkpoint
+from tautolog.core.log.config import LogConfig
+from tautolog.core.log.index import OffsetIndex, TimeIndex
+from tautolog.core.log.log import Log
+from tautolog.core.log.segment import LOG, Report, Segment
+from tautolog.core.log.work import BATCH_COST
+from tautolog.core.metadata.image import Topic
+from tautolog.core.partition.maintenance import RETENTION
+from tautolog.core.partition.partition import Partition
+from tautolog.core.runtime.ports import Instant
+from tautolog.invariants.loading.comparison import Comparison, Difference, Rules
+from tautolog.invariants.loading.producer_states import normal_states
+from tautolog.invariants.loading.twin import loading
+from tautolog.sim.disk import SimDisk
+
+_INDEXES: Final = "index", "times", "_last_indexed"
+
+
+def _unread(live: Segment, _: Segment) -> Collection[str]:
+    """A segment reads its indexes and its first batch when they are needed."""
+    excused: list[str] = []
+    if live._first_timestamp is None or not live.size:
+        excused.append("_first_timestamp")
+    if not live._loaded:
+        excused += (*_INDEXES, "_max_timestamp", "_max_offset")
+    return excused
+
+
+def _half_cleaned(live: Log, _: Log) -> Collection[str]:
+    """A recovery completes or undoes the round of the cleaner."""
+    swaps = any(not segment.log_path.endswith(LOG) for segment in live.segments)
+    return ("_segments", "_bases", "size_bytes") if swaps or live._rounds._round is not None else ()
+
+
+def _begins_with_a_gap(live: Log, loaded: Log) -> Collection[str]:
+    """Without a checkpoint, a log starts at its first batch. The cleaner of its leader may have removed all before it."""
+    first = [start for _, start in live.epochs.entries[:1]]
+    return ("start_offset",) if live._written == checkpoint.Checkpoint() and first == [loaded.start_offset] else ()
+
+
+def _useless(log: Log) -> list[Segment]:
+    """The segments below the start offset. The active one may be such a segment, and then stays until the next deletion or start."""
+    return [segment for segment, following in pairwise(log.segments) if following.base_offset <= log.start_offset]
+
+
+def _epochs(log: Log, start_offset: int) -> object:
+    """A leader notes its epoch before its first batch. If it never appends one, a recovery does not find the epoch."""
+    if start_offset >= log.end_offset:
+        return []
+    later = [(epoch, start) for epoch, start in log.epochs.entries if start_offset < start < log.end_offset]
+    return [(log.epochs.epoch_at(start_offset), start_offset), *later]
+
+
+_RULES: Final = Rules(
+    volatile={
+        Log: (
+            *(
+                "_storage",
+                "_work",
+                "_reader",
+                "ahead",
+                "_rounds",
+                "_dropped",
+                "_cut_mark",
+                "_reindexing",
+                "_planned",
+                "_uncommitted",
+                "uncleanable",
+            ),  # helpers, work under way
+            *("purged_to", "leader_purged_to"),  # a start forgets them, which only keeps tombstones for longer
+            *(
+                "unscanned",
+                "_written",
+                "_snapshots",
+            ),  # where the next recovery begins; see `logs`
+            *("integrity", "_watch", "repairing", "overwritten"),  # damage is found again; see `repairs`
+            *("_period", "_period_start", "_recent_start"),  # a new process checks all that it reads
+            "high_watermark",  # is stored from time to time, and the leader or the followers raise it again
+            *("epochs", "producers"),  # see `difference_of_replicas`
+            "lost_end",  # only the start of a broker looks for it
+            "_future_segment",  # a new process warns again
+            "_active",  # the last of the segments
+            "_cleaned_to",  # if the disk refuses the checkpoint, the cleaner repeats its round
+        ),
+        Segment: (
+            *("_storage", "interval", "created_ms", "modified_ms"),  # from the broker that opens it
+            *("_loaded", "_indexed", "_times_checked", "_has_files", "_used"),  # what was read or written until now
+            "lacks_entries",  # the next check builds the indexes again
+            "_files_in_doubt",  # a recovery checks the files itself
+            *("rebuilds", "rebuilt"),  # the saving of an index that was built again
+        ),
+        OffsetIndex: ("written",),
+        TimeIndex: ("written",),
+    },
+    excused={Segment: _unread, Log: lambda *logs: (*_half_cleaned(*logs), *_begins_with_a_gap(*logs))},
+    normal={
+        Log: {
+            "_segments": lambda log: log.segments[len(_useless(log)) :],
+            "_bases": lambda log: log._bases[len(_useless(log)) :],
+            "size_bytes": lambda log: log.size_bytes - sum(segment.size for segment in _useless(log)),
+        },
+        TimeIndex: {"_raw": lambda index: index.entries},
+    },
+)
+_WITHOUT_INDEXES: Final = attrs.evolve(
+    _RULES, volatile={**_RULES.volatile, Segment: (*_RULES.volatile[Segment], *_INDEXES)}
+)
+"""After a change of `index.interval.bytes`, a recovery gives other batches an entry. Lookups must still agree."""
+
+
+class Recoveries:
+    """Knows what has happened in a run that makes two logs differ by right: expired producers, and changed configs."""
+
+    def __init__(self) -> None:
+        self._comparison = Comparison(_RULES)
+        self._expired: dict[str, set[int]] = {}
+        """For each folder, the producers that were idle for so long that a replica may have forgotten them."""
+        self._without_indexes = Comparison(_WITHOUT_INDEXES)
+        self._intervals: dict[bytes, set[int]] = {}
+        """For each topic id, the values that `index.interval.bytes` has had."""
+
+    def watch(self, broker: Broker) -> None:
+        """Note the configs of the logs, and which producers may expire when retention runs."""
+        maintenance = broker.replicas._maintenance
+        guarded, log_config = maintenance._guarded, broker.replicas.log_config
+
+        def configured(topic: Topic) -> LogConfig:
+            config = log_config(topic)
+            self._intervals.setdefault(topic.topic_id, set()).add(config.index_interval_bytes)
+            return config
+
+        def noting(task: str, partition: Partition, *others: Any) -> Steps[bool]:
+            if task == RETENTION:
+                self._note_idle(partition.log, broker.now)
+            return guarded(task, partition, *others)
+
+        vars(maintenance).update(_guarded=noting)
+        vars(broker.replicas).update(log_config=configured)
+
+    def _note_idle(self, log: Log, now: Instant) -> None:
+        oldest_ms = now.wall_ms - log.config.producer_id_expiration_ms
+        for producer_id, known in log.producers.producers.items():
+            if known.last_timestamp <= oldest_ms and known.current_txn_first_offset < 0:
+                self._expired.setdefault(log.folder, set()).add(producer_id)
+
+    def difference(self, partition: Partition, one: Log, other: Log, *, same_files: bool = False) -> Difference | None:
+        """Compare two logs of this partition that were made from the same batches, or even from the `same_files`."""
+        comparison = self._comparison if len(self._intervals[partition.topic_id]) == 1 else self._without_indexes
+        return comparison.difference(one, other) or self.difference_of_replicas(
+            one, other, partition.log.start_offset, same_files=same_files
+        )
+
+    def difference_of_replicas(
+        self, one: Log, other: Log, start_offset: int, *, same_files: bool = False
+    ) -> Difference | None:
+        """Compare what depends only on the batches: the leader epochs and the producers.
+
+        A power cut can undo a new `start_offset`, and keep the files that lack the older epochs. The records are then deleted again.
+        """
+        start_offset = max(start_offset, one.start_offset)
+        states = normal_states(one, other, start_offset, self._expired.get(one.folder, ()), same_files=same_files)
+        found = self._comparison.difference(_epochs(one, start_offset), _epochs(other, start_offset))
+        return found._replace(path=f"epochs{found.path}") if found else self._comparison.difference(*states)
+
+
+def recovered(broker: Broker, live: Log, copy: SimDisk, what: str, report: Report = lambda _level, _text: None) -> Log:
+    """Recover a log from a copy of its folder, and read all its indexes. `what` names it if that fails."""
+    log = Log(copy, live.folder, live.config, report, lambda _: None)
+    with loading(broker.node_id, what):
+        log.open(broker.now)
+        for segment in log.segments:
+            segment.load()
+            _ = segment.first_timestamp
+    return log
+
+
+def cost_of(log: Log) -> int:
+    """The cost of `recovered` and of a comparison."""
+    return 500 + 200 * len(log.segments) + 20 * log.unscanned // BATCH_COST
+
+
+def name_of(log: Log) -> str:
+    """The name of a log in a message."""
+    return f"the log of {log.folder.partition('@')[0]}"
+
+
+def is_cleaned(log: Log) -> bool:
+    """Whether batches may be missing. Then only the checkpoint tells the gaps between the segments from lost data."""
+    return log.config.compacts or log._cleaned_to > log.start_offset
+
+
+def keep_only_batches(copy: SimDisk, live: Log) -> None:
+    """Remove all files that a recovery can build again. Only the checkpoint knows the start offset."""
+    for name in copy.list(live.folder):
+        if not name.endswith(LOG):
+            copy.remove(f"{live.folder}/{name}")
+    first = live.segments[0].base_offset if live.segments else live.start_offset
+    point = checkpoint.Checkpoint(live.start_offset).scanning_from(first, snapshot=-1)
+    copy.replace(f"{live.folder}/{checkpoint.FILE}", point.encode())

@@ -1,0 +1,130 @@
+"""The next leader of a share-partition would read the records in flight that the present one has, without their locks."""
+
+# ruff: noqa: SLF001  # these checks compare private state
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from tautolog.core.broker import Broker
+from tautolog.core.share.batches import FINISHED, NO_OFFSET, RecordState, Stored, name_of
+from tautolog.core.share.in_flight import InFlight, Run
+from tautolog.core.share.leader import ShareLeader, SharePartition
+from tautolog.core.share.records import Key
+from tautolog.invariants import Check, Running
+from tautolog.protocol.errors import ErrorCode
+from tautolog.sim.disk import SimDisk
+from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.steps import BrokenInvariant
+
+
+class SharePartitionsLoad(Check):
+    """Compares each share-partition that waits for no write with the state in its share coordinator."""
+
+    def __init__(self) -> None:
+        self._replaced: set[SharePartition] = set()
+        """Somebody else has changed their states."""
+        self._uncertain: dict[Key, set[int]] = {}
+        """The offsets whose acknowledgement has failed. Nobody knows whether the coordinator has it. Other writes are repeated."""
+        self._leaders: dict[int, ShareLeader] = {}
+
+    def watch(self, broker: Broker, disk: SimDisk) -> None:  # noqa: ARG002  # the signature of a check
+        """Note the writes that fail, and the start offsets that are set or deleted."""
+        leader = broker.share_fetches.leader
+        written = leader._written
+
+        def noting(shared: SharePartition, queue: Any, error: ErrorCode) -> None:
+            if error is ErrorCode.COORDINATOR_NOT_AVAILABLE and shared.in_flight is not None:
+                numbers = [changes.number for changes, _ in queue]
+                runs = (run for run in shared.in_flight.runs if run.write in numbers)
+                self._uncertain.setdefault(shared.key, set()).update(
+                    at for run in runs for at in range(run.first, run.last + 1)
+                )
+            elif error:
+                self._replaced.add(shared)
+            written(shared, queue, error)
+
+        def replace(key: Key) -> None:
+            found = (one._groups.get(key.group_id, {}).get(key) for one in self._leaders.values())
+            self._replaced.update(filter(None, found))
+
+        def deleting(key: Key) -> ErrorCode:
+            replace(key)  # the next state may have the same epochs
+            return delete(key)
+
+        def initializing(key: Key, state_epoch: int, start_offset: int) -> ErrorCode:
+            if start_offset != NO_OFFSET:  # an administrator can set a start offset twice in one state epoch
+                replace(key)
+            return initialize(key, state_epoch, start_offset)
+
+        initialize, delete = broker.share_coordinator.initialize, broker.share_coordinator.delete
+        self._leaders[broker.node_id] = leader
+        vars(leader).update(_written=noting)
+        vars(broker.share_coordinator).update(initialize=initializing, delete=deleting)
+
+    def look(self, running: Running) -> None:
+        """See `Check.look`."""
+        for broker, _ in running:
+            for group in broker.share_fetches.leader._groups.values():
+                for shared in group.values():
+                    rests = shared.current and not shared.writes and not shared.owed
+                    if shared.in_flight and shared.in_flight.runs and rests and shared not in self._replaced:
+                        self._check(broker, shared, shared.in_flight, running)
+
+    def _check(self, broker: Broker, shared: SharePartition, live: InFlight, running: Running) -> None:
+        stored = _stored(shared, running)
+        if stored is None or (stored.state_epoch, stored.leader_epoch) != (shared.state_epoch, shared.leader_epoch):
+            return
+        what = f"share group {shared.key.group_id} in {shared.partition.topic}-{shared.key.partition}"
+        if stored.start_offset == NO_OFFSET:
+            raise BrokenInvariant(broker.node_id, f"{what}: its start offset is not stored", Guarantee.RESTORED)
+        loaded, uncertain = InFlight(stored, live.limits), self._uncertain.get(shared.key, set())
+        for run in live.runs:
+            if not uncertain.isdisjoint(range(run.first, run.last + 1)):
+                continue
+            if run.state is RecordState.ARCHIVED and not run.rejected:
+                continue  # gaps and aborted records are archived only in memory, because the next leader finds them again
+            wanted = _as_stored(run)
+            for offset, found in _states(loaded, run.first, run.last):
+                if found != wanted:
+                    text = f"{what}: offset {offset} is {wanted}, but {found} after a load from the share coordinator"
+                    raise BrokenInvariant(broker.node_id, text, Guarantee.RESTORED)
+
+
+def _stored(shared: SharePartition, running: Running) -> Stored | None:
+    """The state in the coordinator, unless a broker that runs knows of a later coordinator than this one."""
+    name = name_of(*shared.key)
+    partitions = [(one, broker) for broker, _ in running if (one := broker.share_coordinator.journal.partition(name))]
+    latest = max((broker.metadata.end_offset for broker, _ in running), default=0)
+    for partition, broker in partitions:
+        coordinator = broker.share_coordinator
+        if (
+            partition.leads
+            and broker.metadata.end_offset == latest
+            and partition.index not in coordinator.journal.unread
+        ):
+            return coordinator._states.get(shared.key)
+    return None
+
+
+def _as_stored(run: Run) -> str:
+    """A delivery is stored when it ends."""
+    if run.state is RecordState.ACQUIRED:
+        return _text(RecordState.AVAILABLE, run.deliveries - 1)
+    return _text(run.state, run.deliveries)
+
+
+def _text(state: RecordState, deliveries: int) -> str:
+    return "finished" if state in FINISHED else f"{state.name.lower()} after {deliveries} deliveries"
+
+
+def _states(loaded: InFlight, first: int, last: int) -> Iterator[tuple[int, str]]:
+    """Yield the states of the records from `first` to `last`, each with its first offset."""
+    if first < loaded.start_offset:
+        yield first, _text(RecordState.ARCHIVED, 0)
+    for run in loaded.runs:
+        if run.first <= last and first <= run.last:
+            yield max(first, run.first), _text(run.state, run.deliveries)
+    if last >= loaded.end_offset:
+        yield max(first, loaded.end_offset), _text(RecordState.AVAILABLE, 0)

@@ -1,0 +1,310 @@
+"""Writes what the metadata quorum did in a run as a trace of the model `quorum`.
+
+`QuorumTrace.observe` looks at a voter after each of its steps and notes the changes: its epoch, its vote, its role, its log and its
+high watermark. The voter does not know that it is observed.
+
+A voter syncs its epoch, its vote and its log before it tells others about them. So the trace leaves out what is no longer on the disk
+when the voter starts again: nobody has heard of it. There is one exception: a follower can fetch a record that the leader has not
+synced. So the trace keeps the records that a leader has lost, and the leader restarts after the last one.
+
+Each record of the model is one record of the metadata log. The trace has only some of them, in all logs: the last records of the
+logs that an election compares, the first record of each epoch, the first record of each truncation, and a sample of the others.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
+from typing import Any, Final
+
+import attrs
+
+from tautolog.core.quorum.election import Election
+from tautolog.core.quorum.follower import Follower
+from tautolog.core.quorum.leader import Leader
+from tautolog.core.quorum.quorum import Quorum
+from tautolog.core.quorum.state import NOBODY, ElectionState
+from tautolog.invariants.refinement.lines import shortened
+
+SAMPLE: Final = 10
+"""The number of records in the trace that no election and no truncation needs."""
+
+MOST_EPOCHS: Final = 20
+"""A trace with more epochs is shortened, because the states of the model would be too large for a check."""
+
+
+@attrs.frozen
+class Change:
+    """One change of a voter, with the name of the model's action. `offset` is the first record of the change, or a log end."""
+
+    time_ns: int
+    voter: int
+    epoch: int
+    action: str
+    offset: int = 0
+    epochs: tuple[int, ...] = ()
+    """For `append` and `fetch`: the epoch of each new record."""
+    candidate: int = NOBODY
+
+
+@attrs.define
+class Voter:
+    """The last observed state of one voter. -1 means never."""
+
+    run: Quorum | None = None
+    """Each start of the voter creates a new object."""
+    election: ElectionState = attrs.field(factory=ElectionState)
+    log: list[int] = attrs.field(factory=list)
+    """The epoch of each record."""
+    high_watermark: int = 0
+    led: int = -1
+    """The last epoch in which it became the leader."""
+    gave_up: int = -1
+    """The last epoch in which it had no contact with a leader."""
+    fetched: tuple[int, int] = (-1, 0)
+    """The epoch and the offset of its last fetch."""
+
+
+class QuorumTrace:
+    """The trace of one run."""
+
+    model: Final = "quorum"
+
+    def __init__(self) -> None:
+        self._voters: dict[int, Voter] = {}
+        self._changes: list[Change] = []
+        self._ended = ""
+        """Why the model cannot describe the rest of the run."""
+
+    # observing
+
+    def observe(self, quorum: Quorum, time_ns: int) -> None:
+        """Note what a step of this voter has changed."""
+        known = self._voters.setdefault(quorum.node_id, Voter())
+        if known.run is not None and known.run.directory_id != quorum.directory_id:
+            self._ended = self._ended or f"the disk of broker {quorum.node_id} is replaced"
+        if quorum.voters.removed:
+            self._ended = self._ended or "the voters change"
+        if self._ended:
+            return
+        if known.run is not quorum:
+            known.run = quorum
+            self._forget_election(quorum, known)
+            self._forget_records(quorum, known)
+
+        def note(action: str, epoch: int = quorum.epoch, **details: Any) -> None:
+            self._changes.append(Change(time_ns, quorum.node_id, epoch, action, **details))
+
+        role = quorum.role
+        before, known.election = known.election, quorum.election
+        if quorum.epoch > before.epoch:
+            if isinstance(role, Follower):
+                note("learn_epoch")
+            else:
+                if known.gave_up < before.epoch:
+                    note("grant_pre_vote", before.epoch)
+                note("become_candidate", offset=len(known.log))
+        vote = quorum.election.voted_id
+        if vote not in {NOBODY, quorum.node_id} and (quorum.epoch, vote) != (before.epoch, before.voted_id):
+            note("grant_vote", offset=len(known.log), candidate=vote)
+        if known.gave_up < quorum.epoch and (
+            isinstance(role, Election) or (isinstance(role, Follower) and role.leader_id == NOBODY)
+        ):
+            known.gave_up = quorum.epoch
+            note("grant_pre_vote")
+        if known.led < quorum.epoch and isinstance(role, Leader):
+            known.led = quorum.epoch
+            note("become_leader")
+        self._observe_log(quorum, known, note)
+
+    def _observe_log(self, quorum: Quorum, known: Voter, note: Any) -> None:
+        log, role = quorum.log, quorum.role
+        start = len(known.log)
+        if log.end_offset < start:
+            note("truncate", offset=log.end_offset, epochs=tuple(known.log[log.end_offset :]))
+            del known.log[log.end_offset :]
+        elif log.end_offset > start:
+            epochs = self._epochs(quorum, start)
+            note("append" if isinstance(role, Leader) else "fetch", offset=start, epochs=tuple(epochs))
+            known.log += epochs
+        fetched = known.fetched
+        if isinstance(role, Leader):
+            known.fetched = quorum.epoch, role.durable_end
+        elif isinstance(role, Follower) and role.leader_id != NOBODY:
+            known.fetched = quorum.epoch, log.end_offset
+        if fetched != known.fetched:
+            note("acknowledge", offset=known.fetched[1])
+        committed, known.high_watermark = known.high_watermark, quorum.high_watermark
+        if isinstance(role, Leader) and quorum.high_watermark > committed:
+            note("advance_high_watermark", offset=quorum.high_watermark)
+
+    def _epochs(self, quorum: Quorum, start: int) -> list[int]:
+        """The epochs of the records from `start` on. If a snapshot has replaced them, the leader's log had them."""
+        log = quorum.log
+        leader = self._voters.get(quorum.leader_id, Voter())
+        return [
+            log.epoch_at(offset) if offset >= log.start_offset else leader.log[offset]
+            for offset in range(start, log.end_offset)
+        ]
+
+    # restarts
+
+    def _forget_election(self, quorum: Quorum, known: Voter) -> None:
+        """Remove the epochs and votes of this voter that are not on its disk."""
+        saved = quorum.election
+
+        def kept(change: Change) -> bool:
+            if change.voter != quorum.node_id or change.epoch < saved.epoch:
+                return True
+            if change.epoch > saved.epoch:
+                return False
+            return change.action != "grant_vote" or change.candidate == saved.voted_id
+
+        self._changes = [change for change in self._changes if kept(change)]
+        known.election = ElectionState(min(saved.epoch, known.election.epoch), NOBODY, saved.voted_id)
+        known.gave_up = min(known.gave_up, saved.epoch)
+
+    def _forget_records(self, quorum: Quorum, known: Voter) -> None:
+        """Undo the last changes of this voter's log, until it is the beginning of the log on its disk."""
+        saved = known.log[: quorum.log.start_offset] + self._epochs(quorum, quorum.log.start_offset)
+        known.fetched = -1, 0
+        place = len(self._changes)
+        while known.log != saved[: len(known.log)]:
+            place -= 1
+            change = self._changes[place]
+            if change.voter != quorum.node_id:
+                continue
+            if change.action == "acknowledge" and change.offset > len(saved):
+                del self._changes[place]
+            elif change.action == "truncate":
+                known.log += change.epochs
+                del self._changes[place]
+            elif change.action == "append" and change.offset < len(known.log):
+                lost = max(len(saved), known.log.index(change.epoch))
+                del known.log[lost:]
+                self._changes.insert(place + 1, attrs.evolve(change, action="restart_leader", offset=lost, epochs=()))
+            elif change.action == "fetch":
+                del known.log[change.offset :]
+                kept = change.epochs[: max(0, len(saved) - change.offset)]
+                if [*known.log, *kept] != saved:
+                    kept = ()
+                known.log += kept
+                self._changes[place] = attrs.evolve(change, epochs=kept)
+
+    # writing
+
+    def document(self) -> list[dict[str, Any]]:
+        """Return the lines of the trace, as in `docs/reference/traces.md`."""
+        changes = list(takewhile(lambda change: change.epoch < MOST_EPOCHS, self._changes))
+        written = _Writer(_selected(changes))
+        events = [
+            {"action": action, "values": values, "node": f"broker-{change.voter}", "time": change.time_ns}
+            for change in changes
+            for action, values in written.events(change)
+        ]
+        bounds = {
+            "Replica": len(self._voters),
+            "Epoch": 1 + max((change.epoch for change in changes), default=0),
+            "Offset": max(len(written.selected), 1),
+        }
+        reason = f"the quorum has reached epoch {MOST_EPOCHS}" if len(changes) < len(self._changes) else self._ended
+        return [{"model": self.model, "bounds": bounds}, *events, *shortened(reason)]
+
+
+def _selected(changes: Sequence[Change]) -> list[int]:
+    """The offsets of the records that the trace has."""
+    needed: set[int] = set()
+    others: set[int] = set()
+    epochs: set[int] = set()
+    for change in changes:
+        if change.action in {"become_candidate", "grant_vote"} and change.offset:
+            needed.add(change.offset - 1)
+        elif change.action in {"truncate", "restart_leader"} or (
+            change.action == "append" and change.epoch not in epochs
+        ):
+            needed.add(change.offset)
+        if change.action == "append":
+            epochs.add(change.epoch)
+            others.add(change.offset + len(change.epochs) - 1)
+    rest = sorted(others - needed)
+    return sorted(needed.union(rest[:: len(rest) // SAMPLE + 1]))
+
+
+class _Writer:
+    """Turns changes into events of the model. `selected` has the offsets of the records in the trace."""
+
+    def __init__(self, selected: list[int]) -> None:
+        self.selected = selected
+        self._logs: dict[int, list[int]] = {}
+        self._leaders: dict[int, list[int]] = {}
+        """Epoch -> the log that its leader has made available."""
+        self._requests: dict[tuple[int, int], dict[str, int]] = {}
+        """Epoch and candidate -> the end of its log in the vote request."""
+        self._acknowledged: dict[tuple[int, int], int] = {}
+        self._committed = (-1, -1)
+
+    def events(self, change: Change) -> Iterator[tuple[str, dict[str, int]]]:
+        """The events of one change: the action and its parameters."""
+        voter, epoch, action = change.voter - 1, change.epoch, change.action
+        log = self._logs.setdefault(voter, [])
+        end = bisect_left(self.selected, change.offset)
+        match action:
+            case "learn_epoch" | "grant_pre_vote":
+                yield action, {"voter": voter, "epoch": epoch}
+            case "become_candidate":
+                last = {"offset": end - 1, "of": log[end - 1]} if end else {}
+                self._requests[epoch, voter] = last
+                name = action if end else "become_candidate_with_empty_log"
+                yield name, {"candidate": voter, "now": epoch - 1, "epoch": epoch, **last}
+            case "grant_vote":
+                values = {"voter": voter, "epoch": epoch, "candidate": change.candidate - 1}
+                if end:
+                    request = self._requests.get((epoch, change.candidate - 1), {})
+                    yield action, {**values, **request, "own": log[end - 1], "end": end - 1}
+                else:
+                    yield "grant_vote_with_empty_log", values
+            case "become_leader":
+                self._leaders[epoch] = list(log)
+                yield action, {"candidate": voter, "epoch": epoch}
+            case "truncate":
+                if end < len(log):
+                    yield action, {"follower": voter, "epoch": epoch, "offset": end, "of": log[end]}
+                    del log[end:]
+            case "restart_leader":
+                yield action, {"leader": voter, "epoch": epoch, "offset": end}
+                del log[end:]
+            case "append" | "fetch":
+                yield from self._appended(change, log, end)
+            case "acknowledge":
+                yield from self._matching(voter, epoch, end)
+            case "advance_high_watermark":
+                if end and self._committed != (epoch, end):
+                    self._committed = epoch, end
+                    yield (
+                        action,
+                        {"leader": voter, "epoch": epoch, "offset": end - 1, "of": self._leaders[epoch][end - 1]},
+                    )
+
+    def _appended(self, change: Change, log: list[int], start: int) -> Iterator[tuple[str, dict[str, int]]]:
+        voter, epoch = change.voter - 1, change.epoch
+        for offset in range(start, bisect_left(self.selected, change.offset + len(change.epochs))):
+            of = change.epochs[self.selected[offset] - change.offset]
+            if change.action == "append":
+                self._leaders[epoch].append(of)
+                yield "append", {"leader": voter, "epoch": epoch, "offset": offset}
+            elif log:
+                last = {"end": len(log) - 1, "own": log[-1]}
+                yield "fetch", {"follower": voter, "epoch": epoch, "offset": offset, "of": of, **last}
+            else:
+                yield "fetch_first_record", {"follower": voter, "epoch": epoch, "offset": offset, "of": of}
+            log.append(of)
+
+    def _matching(self, voter: int, epoch: int, end: int) -> Iterator[tuple[str, dict[str, int]]]:
+        """The records that a fetch acknowledges: those before `end`, up to the first difference to the leader's log."""
+        log, leader = self._logs[voter], self._leaders.get(epoch, [])
+        for offset in range(self._acknowledged.get((epoch, voter), 0), min(end, len(leader))):
+            if log[offset] != leader[offset]:
+                return
+            self._acknowledged[epoch, voter] = offset + 1
+            yield "acknowledge", {"follower": voter, "epoch": epoch, "offset": offset, "of": log[offset]}

@@ -1,0 +1,206 @@
+"""The fetches between a follower and its leader do not stop, and no answer is applied in another state than that of its request.
+
+A fetch names only the partitions that have changed, and its answer has only those with news. So one forgotten change stops the
+replication of a partition, until a new leader epoch or a lost connection hides this.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any
+
+import attrs
+
+from tautolog.core.configs.throttles import FOLLOWER_RATE
+from tautolog.core.metadata import displaced
+from tautolog.core.partition.fetcher import RETRY_MS, Fetcher
+from tautolog.core.partition.followers import FollowerSession
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.shortening import DISPUTE_MS
+from tautolog.core.partition.throttles import LOOK_AGAIN_MS, UNLIMITED
+from tautolog.core.runtime.node import Failure, Outcome, Report
+from tautolog.core.runtime.timers import Action
+from tautolog.invariants.observer import Due, Node, Observer, Replica, Rule, around
+from tautolog.protocol.messages.fetch import FetchableTopicResponse, FetchPartition, FetchTopic, PartitionData
+from tautolog.protocol.records.batch import parse
+from tautolog.sim.guarantees import Guarantee
+
+
+@attrs.define
+class _Position:
+    """What a follower has told its leader in one epoch."""
+
+    leader_epoch: int
+    due_ms: int | None
+    """From this time on, a fetch must name the partition."""
+    offset: int | None = None
+    """The end of the log to which the next answer belongs. None until a fetch has named the partition."""
+
+
+class FollowerFetches(Rule):
+    """Checks the follower's side."""
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._positions: dict[Replica, _Position] = {}
+        self._truncating: set[Replica] = set()
+        self._events: Counter[tuple[Node, int]] = Counter()
+        """The fetches to each leader and their outcomes. The number is odd while a fetch is under way."""
+
+    def watch(self, node: Node) -> None:
+        """Observe each fetcher."""
+        observed: set[Fetcher] = set()
+
+        def fetcher(create: Callable[[int], Fetcher], leader_id: int) -> Fetcher:
+            if (found := create(leader_id)) not in observed:
+                observed.add(found)
+                around(found, "_positions", partial(self._fetching, node, leader_id))
+                around(found, "_fetched", partial(self._fetched, node, leader_id))
+                around(found, "_take", partial(self._take, node))
+            return found
+
+        around(node.broker.replicas.replication, "_fetcher", fetcher)
+
+    def opened(self, replica: Replica) -> None:
+        """Note the time between a truncation and its sync."""
+
+        def truncate(truncate: Callable[..., None], offset: int, then: Action, **options: Any) -> None:
+            def done() -> None:
+                self._truncating.discard(replica)
+                then()
+
+            truncate(offset, done, **options)
+            self._truncating.add(replica)
+
+        around(replica.log, "truncate", truncate)
+
+    def _position(self, replica: Replica) -> _Position:
+        known = self._positions.get(replica)
+        if known is None or known.leader_epoch != replica.partition.leader_epoch:
+            known = self._positions[replica] = _Position(replica.partition.leader_epoch, replica.node.now_ms)
+        return known
+
+    def _postpone(self, replica: Replica, delay_ms: int) -> None:
+        position = self._position(replica)
+        position.due_ms = max(position.due_ms or 0, replica.node.now_ms + delay_ms)
+
+    def _fetching(self, node: Node, leader_id: int, positions: Callable[[], list[FetchTopic]]) -> list[FetchTopic]:
+        topics = positions()
+        self._events[node, leader_id] += 1
+        named = {(topic.topic_id, part.partition): part for topic in topics for part in topic.partitions}
+        for replica in node.replicas.values():
+            partition = replica.partition
+            if partition.leader != leader_id:
+                continue
+            position, wanted = self._position(replica), named.get((partition.topic_id, partition.index))
+            if wanted is not None:
+                if replica in self._truncating:
+                    replica.fail("a follower fetches before its truncation is durable", Guarantee.REPLICAS_AGREE)
+                position.offset, position.due_ms = wanted.fetch_offset, None
+            elif _is_held(node, partition):
+                continue  # KIP-73 allows this. `due` checks that the wait has a reason
+            elif position.due_ms is not None and partition.cutting:
+                self._postpone(replica, RETRY_MS)
+            elif position.due_ms is not None and position.due_ms + 1 < node.now_ms and _timers_have_run(node):
+                text = f"a follower does not ask for offset {replica.log.end_offset}, so its replication stops"
+                replica.fail(text, Guarantee.PROGRESS)
+        return topics
+
+    def _fetched(self, node: Node, leader_id: int, fetched: Callable[[Outcome], None], outcome: Any) -> None:
+        self._events[node, leader_id] += 1
+        if isinstance(outcome, Failure) or outcome.message.error_code:  # nobody knows what the leader has seen
+            for replica in node.replicas.values():
+                if replica.partition.leader == leader_id:
+                    self._postpone(replica, 0)
+        fetched(outcome)
+
+    def _take(self, node: Node, take: Callable[..., Any], partition: Partition, data: PartitionData) -> Any:
+        replica = node.replicas.get((partition.topic, partition.index))
+        if replica is None:
+            return take(partition, data)
+        position, log = self._position(replica), partition.log
+        start, end = replica.update().first, log.end_offset
+        if position.offset != end:
+            text = f"a follower in epoch {partition.leader_epoch} at offset {end} uses the answer to an earlier fetch"
+            replica.fail(text, Guarantee.REPLICAS_AGREE)
+        result = take(partition, data)
+        position.offset = log.end_offset
+        if data.records and log.end_offset < end:
+            return result  # the log begins again at an earlier batch, and takes this answer after a sync
+        if (
+            data.records
+            or data.high_watermark < 0
+            or data.diverging_epoch.epoch >= 0
+            or replica.update().first != start
+        ):
+            refused = data.diverging_epoch.epoch >= 0 or data.high_watermark < 0
+            pause_ms = DISPUTE_MS if refused and log.end_offset == end and not partition.cutting else RETRY_MS
+            self._postpone(replica, max(pause_ms, node.broker.config.get_int("replica.fetch.backoff.ms")))
+        return result
+
+    def due(self, node: Node) -> Iterator[Due]:
+        """A follower always has a fetch under way, or is about to send the next one."""
+        brokers = node.broker.image.brokers
+        for leader_id in dict.fromkeys(replica.partition.leader for replica in node.replicas.values()):
+            events = self._events[node, leader_id]
+            if leader_id != node.node_id and leader_id in brokers and node.node_id in brokers and not events % 2:
+                yield f"no fetch goes to the leader {leader_id} after fetch {events // 2}", RETRY_MS
+        has_rate = node.broker.config.text(FOLLOWER_RATE) != str(UNLIMITED) or displaced.has_moves(node.broker.image)
+        for replica in node.replicas.values():
+            if _is_held(node, replica.partition) and (not has_rate or node.node_id in replica.partition.isr):
+                yield f"{replica.name} waits for a throttle that does not apply to it", LOOK_AGAIN_MS
+
+
+def _is_held(node: Node, partition: Partition) -> bool:
+    fetcher = node.broker.replicas.replication._fetchers.get(partition.leader)  # noqa: SLF001  # no effect shows a wait
+    return fetcher is not None and (partition.topic_id, partition.index) in fetcher._held  # noqa: SLF001  # see above
+
+
+def _timers_have_run(node: Node) -> bool:
+    wake_ms = node.broker.next_wake()
+    return node.step != "wake" and (wake_ms is None or wake_ms > node.now_ms)
+
+
+class LeaderNews(Rule):
+    """Checks the leader's side: a fetch waits only if the follower has got the records after each of its positions."""
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._served: dict[tuple[Partition, int], FetchPartition] = {}
+        """The last position of each follower after which the leader has read."""
+
+    def watch(self, node: Node) -> None:
+        """Observe the answers, also those whose connection has ended."""
+        around(node.broker.replicas.replication._followers, "_news", partial(self._news, node))  # noqa: SLF001  # it knows the positions
+
+    def _news(self, node: Node, news: Callable[..., Any], session: FollowerSession) -> list[FetchableTopicResponse]:
+        behind = {(partition.topic_id, partition.index): partition for partition in session.behind}
+        timers, effects = node.broker.timers._sequence, len(node.broker.outbox)  # noqa: SLF001  # no effect shows a timer
+        topics: list[FetchableTopicResponse] = news(session)
+        for topic in topics:
+            for data in topic.partitions:
+                partition = behind[topic.topic_id, data.partition_index]
+                wanted = session.positions.get(partition)  # a refusal has ended the position
+                if wanted is not None and wanted.fetch_offset < partition.log.end_offset:
+                    self._served[partition, session.node_id] = wanted
+                    size, limit = len(data.records or b""), wanted.partition_max_bytes
+                    if size and size > max(limit, parse(data.records or b"").size):
+                        text = f"replica {session.node_id} gets {size} bytes of a partition, but has asked for {limit}"
+                        node.fail(text, Guarantee.READS)
+        failed = any(type(one) is Report and "for a follower" in one.text for one in node.broker.outbox[effects:])
+        if failed and node.broker.timers._sequence == timers:  # noqa: SLF001  # see above
+            node.fail(f"a read for replica {session.node_id} has failed, and is not repeated", Guarantee.PROGRESS)
+        return topics
+
+    def look(self, node: Node) -> None:
+        """The leader has not missed an append."""
+        for replica in node.replicas.values():
+            sessions: dict[int, Any] = replica.partition.sessions
+            for follower, session in sessions.items():
+                wanted = session.positions[replica.partition]
+                behind = session.token is not None and replica.start <= wanted.fetch_offset < replica.end
+                if behind and self._served.get((replica.partition, follower)) is not wanted:
+                    text = f"the fetch of replica {follower} waits, although it could read offset {wanted.fetch_offset}"
+                    replica.fail(text, Guarantee.PROGRESS)

@@ -1,0 +1,93 @@
+"""The checks of `swarm` that report a wrong step itself, so they need no fault to show its damage. Each subject has its own module."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tautolog.invariants import Check
+from tautolog.invariants.cluster.confirmations import CoordinatorAnswers, ProducedRecords
+from tautolog.invariants.cluster.controller import Decisions
+from tautolog.invariants.cluster.membership import Lifecycles, Roles
+from tautolog.invariants.cluster.metadata import Publishing, VoterSets
+from tautolog.invariants.cluster.quorum import ControllerAnswers, Elections, MetadataLog
+from tautolog.invariants.cluster.spreading import OwnMoves
+from tautolog.invariants.coordinators.deliveries import Deliveries
+from tautolog.invariants.coordinators.fences import MemberFences, ProducerFences
+from tautolog.invariants.coordinators.groups import GroupRecords, Members
+from tautolog.invariants.coordinators.journals import GroupChanges, Journals
+from tautolog.invariants.coordinators.markers import MarkerRequests
+from tautolog.invariants.coordinators.offsets import CommittedOffsets, OffsetExpiry
+from tautolog.invariants.coordinators.rebalances import ClassicRebalances, HandOvers, Reconciliation
+from tautolog.invariants.coordinators.transactions import Transactions
+from tautolog.invariants.log.appends import Appends, Checksums, FlushedRecords
+from tautolog.invariants.log.cleanup import Compaction, Recovery, Retention
+from tautolog.invariants.log.producers import Sequences
+from tautolog.invariants.log.reads import Fetches, Lookups, ShareFetches
+from tautolog.invariants.log.refusals import Refusals
+from tautolog.invariants.log.setting_aside import SettingAside
+from tautolog.invariants.log.tiering import RemoteRetention, Uploads
+from tautolog.invariants.observer import Observer
+from tautolog.invariants.progress import Progress
+from tautolog.invariants.replicas.copying import FollowerFetches, LeaderNews
+from tautolog.invariants.replicas.disks import Disks
+from tautolog.invariants.replicas.replication import Replication
+from tautolog.invariants.replicas.terms import LeaderEpochs, Proposals
+from tautolog.invariants.requests.fatal_errors import FatalErrors
+from tautolog.invariants.requests.permissions import Permissions
+from tautolog.net.server.node import Fsync
+
+RULES: Final = (
+    Decisions,  # it notes the unclean elections
+    OwnMoves,
+    Replication,  # the others use the committed records that it collects
+    LeaderEpochs,
+    Proposals,
+    FollowerFetches,
+    LeaderNews,
+    Appends,
+    FlushedRecords,
+    Checksums,
+    Retention,
+    RemoteRetention,
+    Uploads,
+    Compaction,
+    Recovery,
+    SettingAside,
+    Fetches,
+    ShareFetches,
+    Lookups,
+    ProducedRecords,
+    CoordinatorAnswers,
+    Sequences,
+    Refusals,
+    Transactions,
+    MarkerRequests,
+    Members,
+    Journals,
+    GroupChanges,
+    GroupRecords,
+    CommittedOffsets,
+    OffsetExpiry,
+    MemberFences,
+    ProducerFences,
+    FatalErrors,
+    ClassicRebalances,
+    Reconciliation,
+    HandOvers,
+    Deliveries,
+    Elections,
+    MetadataLog,
+    ControllerAnswers,
+    VoterSets,
+    Roles,
+    Lifecycles,
+    Publishing,
+    Permissions,
+    Disks,
+    Progress,
+)
+
+
+def checks(fsync: Fsync) -> list[Check]:
+    """The checks of one run. All of them stay on when a protection is off."""
+    return [Observer(fsync, RULES)]

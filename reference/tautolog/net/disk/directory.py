@@ -1,0 +1,296 @@
+"""Checks whether a broker may use a data directory. The directory has a lock, and a file with the ids of its cluster and its node.
+
+The check comes before the first write, so the files of other programs are never changed.
+
+`meta.properties` has the ids of the cluster and the node, as in Apache Kafka. The additional line `written.by=tautolog`
+distinguishes these directories from those of Apache Kafka, which are refused. `data.version` is the version of the newest program that
+has used the directory. An older program refuses it.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import errno
+import os
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+from tautolog.core.metadata import data_version
+from tautolog.net.disk import inventory, shortened
+from tautolog.net.disk.system import REAL, System, missing_folders, read_file, write_file
+
+LOCK = ".lock"
+MARKER = "meta.properties"
+VERSION = "data.version"
+VOTERS = "first.voters"
+CONFIG = "node.toml"
+PID = "pid"
+LAST_RUN = "last-run"
+CLEAN, LOST = "stopped cleanly", "data may be lost"
+"""`LAST_RUN` contains one of these texts or the boot id of the machine."""
+REMOTE = "remote-directory"
+"""The directory that this node has used as its object store (`tautolog.net.stores.opening`)."""
+NEW_NODE = "new-node"
+"""An operator creates this file in an empty directory to say that it is empty on purpose (`check_not_empty`)."""
+REFUSE_EMPTY = "log.dirs.refuse.empty"
+REPLACING = ".replacing"
+RESERVE = ".reserve"
+"""See `tautolog.net.disk.reserve`."""
+OVERHEAD_BYTES = 32 << 10
+"""What a write may need beside its bytes: whole blocks, a name, a folder."""
+OWN = frozenset(
+    {LOCK, RESERVE, MARKER, REPLACING, CONFIG, PID, LAST_RUN, REMOTE, NEW_NODE, inventory.FILE, "lost+found"}
+)
+"""Names at the root that are not files of the core. `lost+found` is in every new ext4 file system."""
+
+
+class Refused(Exception):  # noqa: N818  # it says what happened
+    """The broker cannot start. The text gives the operator the reason in one sentence."""
+
+
+class Identity(NamedTuple):
+    """The cluster and the node that a directory belongs to."""
+
+    cluster_id: str
+    node_id: int
+    directory_id: bytes = bytes(16)
+    """A unique id of this directory. It is zero in a directory of an older version, until `claim` gives it one."""
+    voters: str = ""
+    """The voters that the node has found at its first start, in the form of `controller.quorum.voters`."""
+
+
+def claim(
+    root: Path, node_id: int | None = None, cluster_id: str | None = None, system: System = REAL, voters: str = ""
+) -> tuple[Identity, int]:
+    """Lock `root` for this process, and create it if it does not exist. Return its identity and the file descriptor of the lock.
+
+    A new directory stores `voters` together with its ids.
+
+    Raises `Refused` if the directory is in use, has files of another program, belongs to another node or cluster, or cannot be
+    written. The kernel releases the lock when the process ends for any reason.
+    """
+    _identity(root, node_id, cluster_id, system)
+    try:
+        _create(root, system)
+        lock = system.open(f"{root}/{LOCK}", os.O_RDWR | os.O_CREAT, 0o644)
+    except OSError as error:
+        raise Refused(f"the data directory {root} cannot be used: {error.strerror}") from None
+    try:
+        _lock(root, lock, system)
+        # If two brokers start at once, only the one with the lock may write it.
+        identity = _identity(root, node_id, cluster_id, system)
+        if identity is None:
+            node_id = 1 if node_id is None else node_id
+            identity = Identity(cluster_id or fresh_id(system), node_id, system.urandom(16), voters)
+        # Without an id of its own, any disk would count as this voter.
+        unnamed = not any(identity.directory_id)
+        if unnamed:
+            identity = identity._replace(directory_id=system.urandom(16))
+        if unnamed or (_marker(root, system) or {}).get(VERSION) != str(data_version.CURRENT):
+            _write_marker(root, identity, system)
+        if NEW_NODE in system.listdir(
+            str(root)
+        ):  # it permits one start, and not a later one after a loss of all other files
+            system.unlink(f"{root}/{NEW_NODE}")
+        _write(root, PID, b"%d\n" % system.getpid(), system)
+    except BaseException as error:
+        system.close(lock)
+        if isinstance(error, OSError):
+            raise Refused(f"the data directory {root} cannot be written: {error.strerror}") from None
+        raise
+    return identity, lock
+
+
+def check(root: Path, node_id: int | None = None, cluster_id: str | None = None) -> Identity | None:
+    """Return the identity, or None for a new directory. Raises `Refused` if a broker could not `claim` it. This changes nothing."""
+    identity = _identity(root, node_id, cluster_id, REAL)
+    if identity is not None and (root / LOCK).exists():
+        with (root / LOCK).open("rb") as lock:
+            _lock(root, lock.fileno(), REAL)
+    return identity
+
+
+def refuses_empty(settings: Mapping[str, str]) -> bool:
+    """Whether the configs of a node ask for `check_not_empty`."""
+    return settings.get(REFUSE_EMPTY, "").strip().lower() == "true"
+
+
+def check_not_empty(root: Path, system: System = REAL) -> None:
+    """Raises `Refused` if the directory is new, and has no file `NEW_NODE`. That is how a disk looks that is not mounted."""
+    try:
+        names = system.listdir(str(root))
+    except FileNotFoundError:
+        names = []
+    except OSError as error:
+        raise Refused(f"the data directory {root} cannot be used: {error.strerror}") from None
+    if MARKER not in names and NEW_NODE not in names:
+        advice = f"mount its disk, or for a new node or a new disk, create the file {root / NEW_NODE}"
+        raise Refused(f"the data directory {root} has no data of a node, and {REFUSE_EMPTY} is true: {advice}")
+
+
+def _create(root: Path, system: System) -> None:
+    """Create the directory and its parents. The names of the parents are durable at once, its own with the marker."""
+    for folder in map(Path, missing_folders(system, str(root))):
+        with contextlib.suppress(FileExistsError):  # another broker was faster
+            system.mkdir(str(folder), 0o700 if folder == root else 0o777)  # the metadata log has credentials
+        if folder != root:
+            sync_folder(folder.parent, system)
+
+
+def _lock(root: Path, lock: int, system: System) -> None:
+    try:
+        system.flock(lock)
+    except OSError:
+        raise Refused(f"the data directory {root} is in use by another broker") from None
+
+
+def _identity(root: Path, node_id: int | None, cluster_id: str | None, system: System) -> Identity | None:
+    """Read the identity of the directory. Return None if it is new. Raises `Refused` if it belongs to another node or program."""
+    try:
+        names = {name.rstrip("/") for name in system.listdir(str(root))}
+        written = _marker(root, system) if MARKER in names else None
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise Refused(f"the data directory {root} cannot be used: {error.strerror}") from None
+    if names - (OWN - {MARKER}) and (written is None or written.get("written.by") != "tautolog"):
+        raise Refused(f"{root} is not empty and was not written by Tautolog; nothing was changed in it")
+    if written is None:
+        return None
+    version = written.get(VERSION, str(data_version.FIRST))
+    if not version.isdecimal():
+        raise Refused(f"{root / MARKER} is damaged: {VERSION} is not a number")
+    if int(version) > data_version.CURRENT:
+        known = f"this program reads versions up to {data_version.CURRENT}"
+        raise Refused(f"{root} has data version {version}, but {known}: use a newer Tautolog")
+    try:
+        directory_id = base64.urlsafe_b64decode(written.get("directory.id", "A" * 22) + "==")
+        identity = Identity(written["cluster.id"], int(written["node.id"]), directory_id, written.get(VOTERS, ""))
+    except (KeyError, ValueError):
+        raise Refused(f"{root / MARKER} is damaged: it names no cluster.id and node.id") from None
+    if node_id is not None and node_id != identity.node_id:
+        raise Refused(f"{root} belongs to node.id {identity.node_id}, not {node_id}")
+    if cluster_id is not None and cluster_id != identity.cluster_id:
+        raise Refused(f"{root} belongs to cluster {identity.cluster_id}, not {cluster_id}")
+    return identity
+
+
+def fresh_id(system: System = REAL) -> str:
+    """The id of a new cluster."""
+    return _text(system.urandom(16))
+
+
+def _text(raw: bytes) -> str:
+    return base64.urlsafe_b64encode(raw).decode().rstrip("=")
+
+
+def kept_data(root: Path, system: System = REAL, say: Callable[[str, str], None] | None = None) -> bool:
+    """Whether the directory has all writes of the last run: the run stopped cleanly, or the machine has not restarted since.
+
+    In both cases, a damaged file system may have shortened or removed a log. `say` gets a level and a line about that.
+
+    This also records the start of a new run. The record is durable before the broker writes anything else, so after a power cut the
+    next start cannot mistake an earlier run for the last one. If data may be lost, the record says so until the cluster knows it.
+    """
+    up_since = system.boot_id()
+    last = _last_run(root, system)
+    kept = last == CLEAN or (last == up_since and up_since != "")
+    try:
+        folders, incomplete = shortened.survey(root, system)
+        if kept and incomplete and say:
+            more = f" and {len(incomplete) - 1} more partitions" if incomplete[1:] else ""
+            say("error", f"{incomplete[0]}{more}: files are missing or too short, so other replicas lead if they can")
+        _replace(root, LAST_RUN, up_since if kept and not incomplete else LOST, system)
+    except OSError as error:
+        raise Refused(f"the data directory {root} cannot be written: {error.strerror}") from None
+    inventory.renew(root, system, folders, complete=kept, durable=up_since != "" and last not in {up_since, LOST})
+    return kept and not incomplete
+
+
+def joined(root: Path, system: System = REAL) -> None:
+    """Record that the cluster knows which data this broker has. If that fails, the next start assumes that data may be lost."""
+    if _last_run(root, system) == LOST:
+        inventory.note(root, system, inventory.REMOVED, sorted(inventory.missing(root, system)))
+        with contextlib.suppress(OSError):
+            _replace(root, LAST_RUN, system.boot_id(), system)
+
+
+def stopped_cleanly(root: Path, system: System = REAL) -> None:
+    """Record that all writes of this run are durable. If that fails, the next start assumes a crash."""
+    if _last_run(root, system) != LOST:
+        with contextlib.suppress(OSError):
+            inventory.sync(root, system)
+            _replace(root, LAST_RUN, CLEAN, system)
+
+
+def _last_run(root: Path, system: System) -> str:
+    """The record of the last run. One that cannot be read may say that data is lost, so a clean stop must not overwrite it."""
+    try:
+        return read_file(system, f"{root}/{LAST_RUN}").decode("ascii", errors="replace")
+    except OSError:
+        return LOST
+
+
+def _marker(root: Path, system: System) -> dict[str, str] | None:
+    """Read the properties in the marker, or return None if it does not exist."""
+    try:
+        lines = read_file(system, f"{root}/{MARKER}").decode(errors="replace").splitlines()
+    except FileNotFoundError:
+        return None
+    pairs = (line.split("=", 1) for line in lines if "=" in line and not line.startswith("#"))
+    return {name.strip(): value.strip() for name, value in pairs}
+
+
+def _write_marker(root: Path, identity: Identity, system: System) -> None:
+    """Write the marker. It is durable before any other file, so that a later start recognises the directory."""
+    text = f"version=1\nwritten.by=tautolog\ncluster.id={identity.cluster_id}\nnode.id={identity.node_id}\n"
+    text += f"directory.id={_text(identity.directory_id)}\n{VERSION}={data_version.CURRENT}\n"
+    text += f"{VOTERS}={identity.voters}\n" if identity.voters else ""
+    _replace(root, MARKER, text, system)
+    sync_folder(root.parent, system)
+
+
+def _replace(root: Path, name: str, text: str, system: System) -> None:
+    """Replace a small file durably. After a power cut it has its whole old or its whole new content."""
+    _write(root, REPLACING, text.encode(), system, sync=True)
+    system.rename(f"{root}/{REPLACING}", f"{root}/{name}")
+    sync_folder(root, system)
+
+
+def _write(root: Path, name: str, data: bytes, system: System, *, sync: bool = False) -> None:
+    """Write a small file, also on a full disk."""
+    try:
+        write_file(system, f"{root}/{name}", data, sync=sync)
+    except OSError as error:
+        if release(root, error, len(data), system) is None:
+            raise
+        write_file(system, f"{root}/{name}", data, sync=sync)
+
+
+def release(root: Path, error: OSError, length: int, system: System, *, floor: int = 0) -> int | None:
+    """Give space of the reserve to a write of `length` bytes that has failed with `error`, but keep `floor` bytes.
+
+    Return the rest of the reserve, or None if it cannot help.
+    """
+    if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+        return None
+    try:
+        present = system.allocated(f"{root}/{RESERVE}")
+        if present - length < floor or present <= floor:
+            return None
+        left = max(present - length - OVERHEAD_BYTES, floor)
+        system.allocate(f"{root}/{RESERVE}", left)
+    except OSError:
+        return None
+    return left
+
+
+def sync_folder(folder: Path, system: System = REAL) -> None:
+    """Make the names in a folder durable."""
+    descriptor = system.open(str(folder), os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        system.fsync(descriptor)
+    finally:
+        system.close(descriptor)

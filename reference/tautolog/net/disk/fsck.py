@@ -1,0 +1,221 @@
+"""Finds the damage in a data directory, and predicts the result of a start on it. The directory is never written.
+
+The prediction runs the recovery code of the broker on an `Overlay`. A start trusts all data below the recovery point of a log. So
+this module also reads each batch that the start keeps, and checks its checksum and its offsets.
+
+The prediction is about this directory alone. In a cluster, the node then copies missing records from the leaders.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import StrEnum
+from pathlib import Path
+from typing import NamedTuple
+
+import attrs
+
+from tautolog.common.steps import finish
+from tautolog.core.configs import effective
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.log import aside
+from tautolog.core.log.checkpoint import FILE, Checkpoint
+from tautolog.core.log.config import LogConfig
+from tautolog.core.log.log import Log
+from tautolog.core.log.segment import LOG, file_name, offsets_of
+from tautolog.core.metadata.image import Image
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.folders import DELETED, Folders, owned_folders
+from tautolog.core.quorum import state
+from tautolog.core.quorum.log import MetadataLog
+from tautolog.core.quorum.voters import Voters
+from tautolog.core.runtime.node import METADATA_FOLDER, Report
+from tautolog.core.runtime.ports import Storage, StorageError
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.net.clock import SystemChance
+from tautolog.net.disk.overlay import Overlay
+from tautolog.protocol.records.batch import Batch
+
+
+class Kind(StrEnum):
+    """The consequence of a finding."""
+
+    FATAL = "fatal"
+    """The broker does not start."""
+    LOST = "lost"
+    """Records are missing, or the start removes them."""
+    CORRUPT = "corrupt"
+    """The start keeps damaged data. Its readers get errors until another replica has repaired it."""
+    SET_ASIDE = "set-aside"
+    """The broker has set records aside. They wait for an operator, and are no damage."""
+    RECOVERY = "recovery"
+    """The broker writes this line to its log when it recovers the files."""
+
+
+class Finding(NamedTuple):
+    """One statement about the files in a folder."""
+
+    kind: Kind
+    folder: str
+    text: str
+
+
+@attrs.define
+class Predicted:
+    """A partition after the start. `records` counts those in intact batches. `other_replicas` are ids of brokers."""
+
+    partition: str
+    folder: str
+    start_offset: int
+    end_offset: int
+    records: int
+    other_replicas: list[int]
+
+
+class Inspection:
+    """The check of the directory `root`, which belongs to `node_id`. `run` fills `findings` and `partitions`.
+
+    Raises `OSError` if the directory cannot be listed.
+    """
+
+    def __init__(self, root: Path, node_id: int) -> None:
+        self.findings: list[Finding] = []
+        self.partitions: list[Predicted] = []
+        self._node_id = node_id
+        self._before = Overlay(root)
+        self._runtime = Runtime(Overlay(root), SystemChance())
+
+    def run(self) -> None:
+        """Recover the metadata and then each partition, as a start does."""
+        try:
+            image = self._metadata()
+        except StorageError as error:
+            self._add(Kind.FATAL, METADATA_FOLDER, str(error))
+            return
+        owned = owned_folders(image, self._node_id)
+        for storage in (self._before, self._runtime.storage):  # folders of the first version get new names
+            Folders(Runtime(storage, SystemChance())).start(owned)
+        self._strays({METADATA_FOLDER, *owned.values()})
+        defaults = BrokerConfig({})
+        for name, folder in sorted(owned.items()):
+            topic_name, _, index = name.rpartition("-")
+            topic = image.topics[topic_name]
+            others = [node for node in topic.partitions[int(index)].replicas if node != self._node_id]
+            try:
+                log, records = self._partition(folder, effective.log_config(defaults, topic.configs))
+            except StorageError as error:
+                self._add(Kind.CORRUPT, folder, f"{name} cannot be read: {error}")
+            else:
+                self.partitions.append(Predicted(name, folder, log.start_offset, log.end_offset, records, others))
+
+    def _add(self, kind: Kind, folder: str, text: str) -> None:
+        self._take_reports(folder)
+        self.findings.append(Finding(kind, folder, text))
+
+    def _take_reports(self, folder: str) -> None:
+        """Turn the warnings and errors of the recovery code into findings."""
+        for effect in self._runtime.outbox:
+            if isinstance(effect, Report) and effect.level != "info":
+                self.findings.append(Finding(Kind.RECOVERY, folder, effect.text))
+        self._runtime.outbox.clear()
+
+    def _metadata(self) -> Image:
+        """Return the metadata at the end of the local log. A single broker commits all of it at its start."""
+        log, metadata = MetadataLog(self._runtime, Voters([])), Metadata()
+        snapshot = log.open()
+        self._losses(METADATA_FOLDER, log.start_offset, log.end_offset)
+        state.load(self._runtime.storage)
+        finish(metadata.restoring(snapshot.values, log.snapshot.offset))
+        for end_offset, _, values in log.values(log.snapshot.offset, log.end_offset):
+            metadata.commit(values, end_offset)
+        self._verify(METADATA_FOLDER, log.start_offset, log.end_offset, 0)
+        return metadata.image
+
+    def _strays(self, known: set[str]) -> None:
+        """Report folders with records that the metadata does not know."""
+        for name in self._before.list(""):
+            folder = name.removesuffix("/")
+            if (entry := aside.read_entry(self._before, folder) if aside.is_entry(folder) else None) is not None:
+                records = sum(batch.record_count for batch, _ in aside.batches(self._before, entry))
+                text = f"{entry.topic}-{entry.partition}, {entry.offsets}: {entry.why} (intact records: {records})"
+                self._add(Kind.SET_ASIDE, folder, text)
+            elif folder not in known and not folder.rstrip("0123456789").endswith(DELETED):
+                records = sum(_records(self._before, path, 0) for _, path in _segments(self._before, folder))
+                if records:
+                    text = f"{folder} belongs to no topic; its files stay, but no client can read them"
+                    self._add(Kind.LOST, folder, f"{text} (intact records: {records})")
+
+    def _partition(self, folder: str, config: LogConfig) -> tuple[Log, int]:
+        """Return the recovered log, and the number of its intact records."""
+        runtime = self._runtime
+        log = Log(runtime.storage, folder, config, runtime.report, runtime.when_durable)
+        finish(log.opening(runtime.now, restorable=True))
+        self._losses(folder, log.start_offset, log.end_offset)
+        if log.lost_end.offset:
+            text = f"{folder}: records from offset {log.end_offset} on are lost; without another replica, the partition waits"
+            self._add(Kind.LOST, folder, text)
+        complete_from = log.end_offset if config.compacts else self._checkpoint(folder).cleaned_to
+        return log, self._verify(folder, log.start_offset, log.end_offset, complete_from)
+
+    def _checkpoint(self, folder: str) -> Checkpoint:
+        path = f"{folder}/{FILE}"
+        size = self._before.size(path)
+        return (Checkpoint.decode(self._before.read(path, 0, size)) if size else None) or Checkpoint()
+
+    def _losses(self, folder: str, start: int, end: int) -> None:
+        """Compare the recovered log, from `start` to `end`, with its files and its checkpoint before the recovery."""
+        self._take_reports(folder)
+        removed = records = 0
+        after = self._runtime.storage
+        last = max((base for base, _ in _segments(after, folder)), default=start)
+        for base, path in _segments(self._before, folder):
+            if base >= last:  # the start also removes earlier segments, to finish a retention or a compaction
+                removed += self._before.size(path) - after.size(path)
+                records += _records(self._before, path, after.size(path))
+        if removed > 0:
+            text = f"{folder}: the start removes {removed} bytes from offset {end} on"
+            kept = "; it sets these aside" if records and folder != METADATA_FOLDER else ""
+            self._add(Kind.LOST, folder, f"{text} (intact records in them: {records}){kept}")
+        known = self._checkpoint(folder)
+        for first, following in ((known.start_offset, min(start, known.high_watermark)), (end, known.high_watermark)):
+            if first < following:
+                text = f"{folder}: offsets {first} to {following - 1} were committed, and are missing after the start"
+                self._add(Kind.LOST, folder, text)
+
+    def _verify(self, folder: str, start: int, end: int, complete_from: int) -> int:
+        """Read a recovered log, and count its intact records. Below `complete_from`, compaction may have removed offsets."""
+        storage, records = self._runtime.storage, 0
+        segments = _segments(storage, folder)
+        for index, (expected, path) in enumerate(segments):
+            limit = segments[index + 1][0] if index + 1 < len(segments) else end
+            position, offset = 0, expected
+            for at, batch in _intact(storage, path, 0):
+                if offset <= batch.base_offset and batch.next_offset <= limit:  # no checksum covers the base offset
+                    self._gap(path, range(position, at), range(offset, batch.base_offset), max(start, complete_from))
+                    position, offset = at + batch.size, batch.next_offset
+                    records += batch.record_count if offset > start else 0
+            self._gap(path, range(position, storage.size(path)), range(offset, limit), max(start, complete_from))
+        return records
+
+    def _gap(self, path: str, positions: range, offsets: range, complete_from: int) -> None:
+        """Report the bytes and the offsets between two intact batches, if there are any."""
+        folder = path.partition("/")[0]
+        if positions:
+            inside = f", with offsets {offsets[0]} to {offsets[-1]}" if offsets else ""
+            self._add(Kind.CORRUPT, folder, f"{path}: bytes {positions[0]} to {positions[-1]} are damaged{inside}")
+        elif offsets and offsets[-1] >= complete_from:
+            self._add(Kind.LOST, folder, f"{folder}: offsets {offsets[0]} to {offsets[-1]} are missing")
+
+
+def _segments(storage: Storage, folder: str) -> list[tuple[int, str]]:
+    """Return the base offset and the path of each segment."""
+    return [(base, file_name(folder, base, LOG)) for base in offsets_of(storage.list(folder), LOG)]
+
+
+def _records(storage: Storage, path: str, position: int) -> int:
+    return sum(batch.record_count for _, batch in _intact(storage, path, position))
+
+
+def _intact(storage: Storage, path: str, position: int) -> Iterator[tuple[int, Batch]]:
+    """Yield each batch with a right checksum, and its position. After damaged bytes, search for the next batch."""
+    return ((at, batch) for at, batch, _ in aside.intact(storage, path, position) if batch is not None)

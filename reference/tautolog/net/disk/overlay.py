@@ -1,0 +1,131 @@
+"""A `Storage` that reads a data directory and keeps all changes in memory.
+
+The core can recover its logs on it as on `FileStorage`, with the same result, but the directory is never written. Only appended
+and replaced bytes need memory. The directory must not change while the overlay is used.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import NamedTuple, TypeAlias
+
+from tautolog.core.runtime.ports import StorageError
+from tautolog.net.disk.directory import OWN
+from tautolog.net.disk.storage import replacements
+from tautolog.protocol.messages._base import Buffer
+
+
+class _File(NamedTuple):
+    """The first `length` bytes of the real file `source`, and then `tail`."""
+
+    source: Path | None = None
+    length: int = 0
+    tail: bytes = b""
+
+
+_Folder: TypeAlias = "dict[str, _File | _Folder]"
+
+
+class Overlay:
+    """The files under `root`. Raises `OSError` if they cannot be listed."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = _listed(root, OWN)
+
+    def append(self, path: str, data: Buffer) -> int:
+        """Append `data`, and create the file if necessary. Return the position of `data`."""
+        file = self._find(path) or _File()
+        self._put(path, file._replace(tail=file.tail + bytes(data)))
+        return file.length + len(file.tail)
+
+    def overwrite(self, path: str, position: int, data: Buffer) -> None:
+        """Write over some bytes of a file."""
+        rest = self.read(path, position + len(data), self.size(path))
+        self.truncate(path, position)
+        self.append(path, bytes(data) + bytes(rest))
+
+    def read(self, path: str, position: int, length: int) -> Buffer:
+        """Return up to `length` bytes from `position`, fewer only at the end of the file."""
+        file, data = self._existing(path), b""
+        if file.source is not None and position < file.length:
+            try:
+                with file.source.open("rb") as source:
+                    source.seek(position)
+                    data = source.read(min(length, file.length - position))
+            except OSError as error:
+                raise StorageError(f"{path}: {error.strerror}") from error
+        start = max(position - file.length, 0)
+        return data + file.tail[start : start + length - len(data)]
+
+    def size(self, path: str) -> int:
+        """Return the length in bytes, or 0 if the file does not exist."""
+        file = self._find(path) or _File()
+        return file.length + len(file.tail)
+
+    def truncate(self, path: str, length: int) -> None:
+        """Cut the file to `length` bytes."""
+        file = self._existing(path)
+        self._put(path, _File(file.source, min(file.length, length), file.tail[: max(length - file.length, 0)]))
+
+    def replace(self, path: str, data: Buffer) -> None:
+        """Replace the content of a file."""
+        self._put(path, _File(tail=bytes(data)))
+
+    def remove(self, path: str) -> None:
+        """Delete a file, if it exists."""
+        folder, name = os.path.split(path)
+        self._folder(folder).pop(name, None)
+
+    def rename(self, path: str, target: str) -> None:
+        """Move a file or a folder. A file replaces the file at `target`. A folder needs a `target` that does not exist."""
+        moved = self._folder(path) or self._existing(path)
+        if self._folder(target):
+            raise StorageError(f"{target}: File exists")
+        self.remove(path)
+        self._put(target, moved)
+
+    def list(self, folder: str) -> list[str]:
+        """Return the sorted names in `folder` (`""` is the root). Names of folders end with `/`."""
+        entries = self._folder(folder).items()
+        return sorted(name if isinstance(entry, _File) else f"{name}/" for name, entry in entries if entry)
+
+    def mark_dirty(self, path: str) -> None:
+        """Do nothing, because no change becomes durable."""
+
+    def sync_all(self) -> None:
+        """Do nothing, because no change becomes durable."""
+
+    def _find(self, path: str) -> _File | None:
+        folder, name = os.path.split(path)
+        found = self._folder(folder).get(name)
+        return found if isinstance(found, _File) else None
+
+    def _existing(self, path: str) -> _File:
+        file = self._find(path)
+        if file is None:
+            raise StorageError(f"{path}: No such file or directory")
+        return file
+
+    def _put(self, path: str, entry: _File | _Folder) -> None:
+        folder, name = os.path.split(path)
+        self._folder(folder)[name] = entry
+
+    def _folder(self, path: str) -> _Folder:
+        """Return the entries of a folder. An empty folder is the same as a missing one."""
+        folder = self._root
+        for name in filter(None, path.split("/")):
+            entry = folder.setdefault(name, {})
+            folder = {} if isinstance(entry, _File) else entry
+        return folder
+
+
+def _listed(folder: Path, hidden: frozenset[str] = frozenset()) -> _Folder:
+    """Return the files as `FileStorage` sees them after its start."""
+    paths = (path for path in folder.iterdir() if path.name not in hidden)
+    files: _Folder = {path.name: _listed(path) if path.is_dir() else _File(path, path.stat().st_size) for path in paths}
+    for name, target in replacements(files, lambda name: (folder / name).read_bytes()):
+        file = files.pop(name)
+        if target is not None:
+            files[target] = file
+    return files

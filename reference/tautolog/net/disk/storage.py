@@ -1,0 +1,632 @@
+"""The core's storage in files.
+
+It keeps the guarantees of `tautolog.core.runtime.ports.Storage`: no call waits for the disk, a failed call changes nothing, and synced data
+survives a power cut. It also decides which files stay open.
+
+The storage tracks the size of every file. If an append fails, the file is truncated to its tracked size. If that fails too, the
+bytes after the tracked size are never read, and the next append overwrites them.
+
+`replace` writes the new content of `NAME` to another file, `NAME~NUMBER~CHECKSUM`, which is renamed to `NAME` after a sync. If the
+process ends before that, the next process finds both files. It uses the new one if its checksum is right, and else the old one.
+If such a file cannot be renamed or deleted, the later contents of `NAME` keep their numbers, so that the next process finds the newest.
+
+Syncs may run in other threads while the event loop continues to write (`begin_sync`, `Sync.run`, `end_sync`). Only `Sync.run` may be
+called in another thread. It syncs many files at the same time, because each of them mostly waits for the disk.
+
+All system calls go through `tautolog.net.disk.system`, so the simulator runs this module as it is.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import re
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import wait
+from functools import partial
+from pathlib import Path
+
+from tautolog.core.runtime.ports import StorageError, StorageFull, SyncFailed
+from tautolog.net.disk import inventory
+from tautolog.net.disk.directory import OWN
+from tautolog.net.disk.system import REAL, System, missing_folders, read_file, write_all, write_file
+from tautolog.net.disk.unsynced import SYNC_THREADS, Unsynced, parent
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.crc32c import crc32c
+
+FULL = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
+"""The errors of a full disk, a quota and a file size limit."""
+
+MOST_RENAMED = 500
+"""The maximum number of replacements that one call of `end_sync` gives their final names."""
+
+_REPLACEMENT = re.compile(r"(.+)~(\d+)~([0-9a-f]{8})")
+
+
+class _File:
+    """An open file. `pins` is the number of running syncs that need its descriptor. `gone` means: close it after them.
+
+    A `new` file was created by the append that runs now.
+    """
+
+    __slots__ = ("descriptor", "dirty", "gone", "new", "path", "pins", "size", "used")
+
+    def __init__(self, path: str, descriptor: int, size: int) -> None:
+        self.path = path
+        self.descriptor = descriptor
+        self.size = size
+        self.used = True
+        self.pins = 0
+        self.dirty = self.gone = self.new = False
+
+
+class _Threads:
+    """Syncs files with the calling thread and up to `count` others."""
+
+    def __init__(self, system: System, count: int) -> None:
+        self._system = system
+        self._count = count
+        self._pool = system.threads(count)
+
+    def sync(self, targets: Iterable[_File | str], done: list[int] | None = None) -> None:
+        """Sync open files, and files and folders by their full paths. `done` gets the number of each. Raises `SyncFailed`."""
+        done = [] if done is None else done
+        left = deque(enumerate(targets))
+        helpers = [
+            self._pool.submit(_sync_each, self._system, left, done) for _ in range(min(self._count, len(left) - 1))
+        ]
+        try:
+            failures = _sync_each(self._system, left, done)
+        finally:
+            # A helper that has not begun waits behind another sync. The others still use descriptors that the caller may close.
+            helpers = [helper for helper in helpers if not helper.cancel()]
+            if helpers:
+                wait(helpers)
+        for helper in helpers:
+            failures |= helper.result()
+        if failures:
+            raise failures[min(failures)]  # not that of the fastest thread, so that the same fault has the same message
+
+
+class Sync:
+    """Makes all writes before its start durable: in open files, and in other files and folders, which have their full paths."""
+
+    __slots__ = ("_threads", "done", "files", "paths", "replaced", "succeeded")
+
+    def __init__(self, threads: _Threads) -> None:
+        self._threads = threads
+        self.files: list[_File] = []
+        self.paths: list[str] = []
+        self.replaced: list[tuple[str, str]] = []
+        self.succeeded = False
+        self.done: list[int] = []
+        """It grows with each file and folder that is durable."""
+
+    def run(self) -> None:
+        """Run the sync, in any thread. Raises `SyncFailed`."""
+        self._threads.sync([*self.files, *self.paths], self.done)
+        self.succeeded = True
+
+
+class FileStorage:
+    """A `Storage` under `root`. Together with its syncs, it uses at most `descriptors` file descriptors.
+
+    It first finishes the replacements of the last process, which can raise `StorageError` or `SyncFailed`.
+    """
+
+    def __init__(self, root: Path, *, descriptors: int = 256, system: System = REAL) -> None:
+        self._root = str(root)
+        self._system = system
+        self._pwrite, self._pread = system.pwrite, system.pread
+        descriptors = max(descriptors, 8)
+        helpers = min(descriptors // 8, SYNC_THREADS - 1)
+        self._threads = _Threads(system, helpers)
+        self._limit = descriptors - helpers - 3  # each of two syncs opens files, and so do `replace` and `list`
+        self._files: OrderedDict[str, _File] = OrderedDict()
+        self._too_long: dict[
+            str, _File
+        ] = {}  # after a failed `_undo`: their tracked size must outlive their descriptor
+        self._pins = self._gone = 0
+        self._replacements: dict[str, str] = {}  # path -> the suffix of its newest content, until that is durable
+        self._syncing: dict[str, str] = {}  # path -> the suffix of the content that a running sync covers
+        self._left: dict[str, list[str]] = {}  # a path that keeps its suffixes -> those of its older contents
+        self._replaced = 0
+        self._unsynced = Unsynced()
+        self._running: list[Sync] = []
+        self._new_folders: dict[str, Sync | None] = {}  # with the sync that makes each one durable
+        self._used_folders: set[str] = set()  # this process has opened a file in each, and has not removed it
+        self.ended_syncs = 0
+        try:
+            _finish_replacements(system, self._root, self._threads)
+        except OSError as error:
+            raise _refusal(self._root, error) from error
+
+    @property
+    def dirty(self) -> bool:
+        """Whether anything was written that no sync has begun to cover."""
+        return bool(self._unsynced)
+
+    def dirty_in(self, folder: str) -> bool:
+        """The same for one top-level folder."""
+        return self._unsynced.inside(folder)
+
+    def dirty_outside(self, folder: str) -> bool:
+        """The same for everything except one top-level folder."""
+        return self._unsynced.outside(folder)
+
+    @property
+    def running_syncs(self) -> tuple[Sync, ...]:
+        """The syncs that have begun and not ended."""
+        return tuple(self._running)
+
+    @property
+    def open_files(self) -> int:
+        """The number of open files."""
+        return len(self._files)
+
+    def append(self, path: str, data: Buffer) -> int:
+        """Append `data`, and create the file if necessary. Return the position of `data`."""
+        if self._too_long and not self.size(path):
+            self._shorten(parent(path))
+        file = self._files.get(path) or self._open(path, create=True)
+        position = file.size
+        try:
+            written = self._pwrite(file.descriptor, data, position)
+            if written != len(data):
+                write_all(self._system, file.descriptor, memoryview(data)[written:], position + written)
+        except OSError as error:
+            self._undo(file)
+            raise _refusal(path, error) from error
+        file.size = position + len(data)
+        file.used = True
+        if not file.dirty:
+            file.dirty, file.new = True, False
+            self._unsynced.add_file(path)
+        return position
+
+    def overwrite(self, path: str, position: int, data: Buffer) -> None:
+        """Write over damaged bytes of an appended file, or add its lost end. A failure or a power cut may leave any bytes there."""
+        file = self._files.get(path) or self._open(path, create=not position)
+        if position > file.size:
+            raise StorageError(f"{path}: ends at {file.size}, before position {position}")
+        file.new = False
+        self._unsynced.add_file(path)
+        try:
+            write_all(self._system, file.descriptor, memoryview(data), position)
+        except OSError as error:
+            self._undo(file)
+            raise _refusal(path, error) from error
+        file.size = max(file.size, position + len(data))
+
+    def read(self, path: str, position: int, length: int) -> Buffer:
+        """Return up to `length` bytes from `position`, fewer only at the end of the file."""
+        file = self._files.get(path) or self._open(path)
+        file.used = True
+        length = min(length, file.size - position)
+        if length <= 0:
+            return b""
+        try:
+            data = self._pread(file.descriptor, length, position)
+            while len(data) < length:
+                more = self._pread(file.descriptor, length - len(data), position + len(data))
+                if not more:
+                    raise StorageError(f"{path}: ends at {position + len(data)}, before its {file.size} bytes")
+                data += more
+        except OSError as error:
+            raise _refusal(path, error) from error
+        return data
+
+    def size(self, path: str) -> int:
+        """Return the length in bytes, or 0 if the file does not exist."""
+        file = self._files.get(path) or self._too_long.get(path)
+        if file is not None:
+            return file.size
+        try:
+            return self._system.size(self._place(path))
+        except FileNotFoundError:
+            return 0
+        except OSError as error:
+            raise _refusal(path, error) from error
+
+    def truncate(self, path: str, length: int) -> None:
+        """Cut the file to `length` bytes."""
+        file = self._files.get(path) or self._open(path)
+        if length >= file.size:
+            return
+        try:
+            self._system.ftruncate(file.descriptor, length)
+        except OSError as error:
+            raise _refusal(path, error) from error
+        file.size = length
+        self._unsynced.add_file(path)
+
+    def replace(self, path: str, data: Buffer) -> None:
+        """Replace the content of a file. After a power cut the file has its whole old or its whole new content."""
+        self._replaced += 1
+        suffix = f"~{self._replaced}~{crc32c(data):08x}"
+        try:
+            self._make_folder(path)
+            write_file(self._system, f"{self._root}/{path}{suffix}", data)
+        except OSError as error:
+            self._deleted(path + suffix)
+            self._name_gone(path)
+            raise _refusal(path, error) from error
+        self._close(path)
+        older = self._replacements.get(path)
+        if older is not None and older != self._syncing.get(path):  # effects may wait for the sync of the older content
+            self._drop(path, older)
+        self._replacements[path] = suffix
+        self._unsynced.add_file(path)
+        self._unsynced.add_name(path)
+
+    def remove(self, path: str) -> None:
+        """Delete a file, if it exists."""
+        try:
+            self._unlink(path)
+            for suffix in self._left.get(path, ()):
+                self._unlink(path + suffix)
+            for suffixes in (self._syncing, self._replacements):
+                if path in suffixes:
+                    self._unlink(path + suffixes[path])
+                    del suffixes[path]
+        except OSError as error:
+            raise _refusal(path, error) from error
+        self._left.pop(path, None)
+        self._too_long.pop(path, None)
+        self._close(path)
+        self._unsynced.discard_file(path)
+        self._name_gone(path)
+
+    def rename(self, path: str, target: str) -> None:
+        """Move a file or a whole folder. A file replaces the file at `target`; a folder needs a `target` that does not exist."""
+        system, source, destination = self._system, f"{self._root}/{path}", f"{self._root}/{target}"
+        try:
+            is_folder = system.is_folder(source)
+            if is_folder and system.is_folder(destination):
+                raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST))
+            system.size(source)  # a missing source must not leave a new folder behind
+            moved = self._files_in(path) if is_folder else [path]
+            self._make_folder(target)
+            system.rename(source, destination)
+        except OSError as error:
+            raise _refusal(path, error) from error
+        self._close(target)
+        self._too_long.pop(target, None)
+        self._unsynced.discard_file(target)
+        for old in moved:
+            self._move(old, target + old[len(path) :])
+        if is_folder:
+            self._note(path, exists=False)
+            self._note(target, exists=True)
+        self._unsynced.add_name(target)
+        self._name_gone(path)
+
+    def list(self, folder: str) -> list[str]:
+        """Return the sorted names in `folder` (`""` is the root). Names of folders end with `/`."""
+        try:
+            names = set(self._system.listdir(f"{self._root}/{folder}"))
+        except (FileNotFoundError, NotADirectoryError):
+            return []
+        except OSError as error:
+            raise _refusal(folder, error) from error
+        if self._replacements:
+            names = set(map(final_name, names))
+        return sorted(name for name in names if folder or name.rstrip("/") not in OWN)
+
+    def mark_dirty(self, path: str) -> None:
+        """Let the next sync cover this file, its bytes and its name, although an earlier process wrote them."""
+        self._unsynced.add_file(path)
+        self._unsynced.add_name(path, levels=2)
+
+    def sync_all(self) -> None:
+        """Make all writes durable, including those of running syncs. Raises `SyncFailed`."""
+        for running in self._running:
+            running.run()
+        sync = self.begin_sync()
+        sync.run()
+        self.end_sync()
+
+    def begin_sync(self, folder: str = "", *, without: str | None = None) -> Sync:
+        """Begin a sync of all writes until now, of one top-level folder, or of all `without` one."""
+        files, folders = self._unsynced.take(folder, without)
+        sync = Sync(self._threads)
+        self._running.append(sync)
+        for path in files:
+            suffix = self._replacements.get(path, "")
+            if suffix:
+                if self._syncing.get(path, suffix) != suffix:  # `sync_all` has just repeated the running sync
+                    self._put_in_place(path, self._syncing.pop(path))
+                self._syncing[path] = suffix
+                sync.replaced.append((path, suffix))
+            file = self._files.get(path)
+            if file is not None:
+                file.dirty = False
+            # A pinned file cannot be closed. If all were pinned, the next file would exceed the limit of descriptors.
+            if file is None or self._pins >= self._limit // 2:
+                sync.paths.append(f"{self._root}/{path}{suffix}")
+            else:
+                file.pins += 1
+                self._pins += 1
+                sync.files.append(file)
+        sync.paths += [f"{self._root}/{path}" for path in folders]
+        if self._new_folders and "" in folders:
+            self._new_folders |= {
+                name: sync for name, first in self._new_folders.items() if not first and name in folders
+            }
+        return sync
+
+    def end_sync(self, sync: Sync | None = None) -> bool:
+        """End a sync after it has succeeded or failed. Return whether that is done; if not, call it again.
+
+        Without an argument, it ends the newest sync completely.
+        """
+        if sync is None:
+            while self._running and not self.end_sync(self._running[-1]):
+                pass
+            return True
+        while sync.files:
+            file = sync.files.pop()
+            file.pins -= 1
+            self._pins -= 1
+            if file.gone and not file.pins:
+                self._gone -= 1
+                self._system.close(file.descriptor)
+        for _ in range(min(len(sync.replaced), MOST_RENAMED)):
+            path, suffix = sync.replaced.pop()
+            if self._syncing.get(path) == suffix:
+                del self._syncing[path]
+                if sync.succeeded:
+                    self._put_in_place(path, suffix)
+                elif self._replacements.get(path) != suffix:
+                    self._drop(path, suffix)
+        if not sync.replaced:
+            self._note_durable(sync)
+            self._running.remove(sync)
+            self.ended_syncs += 1
+        return not sync.replaced
+
+    def close(self) -> None:
+        """Close every descriptor. Nothing is synced."""
+        for path in list(self._files):
+            self._close(path)
+
+    def _place(self, path: str) -> str:
+        """Return the path of the newest content of a file."""
+        return f"{self._root}/{path}{self._replacements.get(path, '')}"
+
+    def _put_in_place(self, path: str, suffix: str) -> None:
+        """Rename durable new content to its final name. If that fails, or if older contents were left, a later start does it."""
+        newest = self._replacements.get(path) == suffix
+        if path not in self._left:
+            with contextlib.suppress(OSError):
+                self._system.rename(f"{self._root}/{path}{suffix}", f"{self._root}/{path}")
+                if newest:
+                    del self._replacements[path]
+                return
+        left = [older for older in self._left.get(path, ()) if not self._deleted(path + older)]
+        self._left[path] = left if newest else [*left, suffix]
+
+    def _drop(self, path: str, suffix: str) -> None:
+        """Delete content that was replaced before it was durable. If it may be durable, it is left until newer content is."""
+        if path in self._left or not self._deleted(path + suffix):
+            self._left.setdefault(path, []).append(suffix)
+
+    def _deleted(self, name: str) -> bool:
+        try:
+            self._unlink(name)
+        except OSError:
+            return False
+        return True
+
+    def _unlink(self, name: str) -> None:
+        with contextlib.suppress(FileNotFoundError):
+            self._system.unlink(f"{self._root}/{name}")
+
+    def _files_in(self, folder: str) -> Iterable[str]:
+        """Return the paths of the files in a folder and below it."""
+        found: list[str] = []
+        for name in self.list(folder):
+            found += self._files_in(f"{folder}/{name[:-1]}") if name.endswith("/") else [f"{folder}/{name}"]
+        return found
+
+    def _move(self, old: str, new: str) -> None:
+        """Note that a file has another path."""
+        if old in self._files:
+            self._files[new] = self._files.pop(old)
+            self._files[new].path = new
+        if old in self._replacements:
+            self._replacements[new] = self._replacements.pop(old)
+        if old in self._too_long:
+            self._too_long[new] = self._too_long.pop(old)
+        if old in self._left:
+            self._left[new] = self._left.pop(old)
+        syncing = self._syncing.pop(old, None)  # the running sync knows only the old path
+        if syncing is not None and syncing != self._replacements.get(new):
+            self._left.setdefault(new, []).append(syncing)  # nobody knows whether it is durable
+        if self._unsynced.discard_file(old) or self._running:  # a running sync no longer finds a file that is not open
+            self._unsynced.add_file(new)
+        self._unsynced.add_name(new)
+
+    def _open(self, path: str, *, create: bool = False) -> _File:
+        """Open a file. If too many are open, close another one first."""
+        if len(self._files) + self._gone >= self._limit:
+            self._close_one()
+        system, target, new = self._system, self._place(path), False
+        try:
+            try:
+                descriptor = system.open(target, os.O_RDWR)
+            except FileNotFoundError:
+                if not create:
+                    raise
+                self._make_folder(path)
+                descriptor, new = system.open(target, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o644), True
+                self._unsynced.add_name(path)
+            file = self._files[path] = _File(path, descriptor, system.size(descriptor))
+            file.new = new
+            self._used_folders.add(parent(path))
+            if path in self._too_long:
+                file.size, self._too_long[path] = self._too_long[path].size, file
+        except OSError as error:
+            raise _refusal(path, error) from error
+        return file
+
+    def _close_one(self) -> None:
+        """Close a file that was not used recently. The next sync opens it again if it has unsynced writes."""
+        for _ in range(2 * len(self._files)):
+            path, file = next(iter(self._files.items()))
+            if not file.used and not file.pins:
+                self._close(path)
+                return
+            file.used = False
+            self._files.move_to_end(path)
+
+    def _close(self, path: str) -> None:
+        """Close the descriptor of `path` if it is open. If a sync uses it, `end_sync` closes it."""
+        file = self._files.pop(path, None)
+        if file is None:
+            return
+        if file.pins:
+            file.gone = True
+            self._gone += 1
+        else:
+            self._system.close(file.descriptor)
+
+    def _undo(self, file: _File) -> None:
+        """Remove the bytes or the new file of a failed append. If that fails too, they are after the tracked size and never read."""
+        try:
+            if self._system.size(file.descriptor) > file.size:
+                self._unsynced.add_file(file.path)  # or a power cut could bring the bytes back, even after a clean stop
+                self._system.ftruncate(file.descriptor, file.size)
+        except OSError:
+            self._too_long[file.path] = file
+        if file.new:
+            with contextlib.suppress(StorageError):
+                self.remove(file.path)
+
+    def _shorten(self, folder: str) -> None:
+        """Repeat each failed `_undo` in a folder before it gets a new file. A recovery drops all segments after a torn one."""
+        for path in [path for path in self._too_long if parent(path) == folder]:
+            file = self._files.get(path) or self._open(path)
+            try:
+                self._system.ftruncate(file.descriptor, file.size)
+            except OSError as error:
+                raise _refusal(path, error) from error
+            self._unsynced.add_file(path)
+            del self._too_long[path]
+
+    def _make_folder(self, path: str) -> None:
+        """Create the folder of a path, and its parents. The next sync covers their names."""
+        missing = missing_folders(self._system, parent(f"{self._root}/{path}"))
+        if missing:
+            self._unsynced.add_name(path, levels=1 + len(missing))
+        for new in missing:
+            self._system.mkdir(new)
+        if missing:
+            self._note(parent(path), exists=True)
+
+    def _note(self, folder: str, *, exists: bool) -> None:
+        if not exists:
+            self._used_folders.discard(folder)
+        sign = inventory.REMADE if folder in self._used_folders else inventory.NEW if exists else inventory.REMOVED
+        inventory.note(Path(self._root), self._system, sign, [folder])
+        self._new_folders.pop(folder, None)
+        if sign == inventory.NEW and inventory.PARTITION.fullmatch(folder):
+            self._new_folders[folder] = None
+
+    def _note_durable(self, sync: Sync) -> None:
+        covered = [name for name, first in self._new_folders.items() if first is sync]
+        for name in covered:
+            del self._new_folders[name]
+        if covered and sync.succeeded:
+            inventory.note(Path(self._root), self._system, inventory.DURABLE, covered)
+
+    def _name_gone(self, path: str) -> None:
+        """Note that a name is gone, and remove its folder if that is empty now."""
+        self._unsynced.add_name(path)
+        if "/" in path:
+            with contextlib.suppress(OSError):
+                self._system.rmdir(f"{self._root}/{parent(path)}")
+                self._unsynced.add_name(path, levels=2)
+                self._note(parent(path), exists=False)
+
+
+def final_name(name: str) -> str:
+    """The name or path that an unfinished replacement will get. Any other one is returned as it is."""
+    match = _REPLACEMENT.fullmatch(name) if "~" in name else None
+    return match[1] if match else name
+
+
+def replacements(names: Iterable[str], read: Callable[[str], Buffer]) -> list[tuple[str, str | None]]:
+    """Return the unfinished replacements among files, the oldest first. Each has its final name, or None if it is incomplete."""
+    found = sorted(filter(None, map(_REPLACEMENT.fullmatch, names)), key=lambda match: int(match[2]))
+    return [(match[0], match[1] if crc32c(read(match[0])) == int(match[3], 16) else None) for match in found]
+
+
+def _finish_replacements(system: System, root: str, threads: _Threads) -> None:
+    """Finish the replacements of the last process: if the new content is complete, it replaces the old content."""
+    found = replacements(_files_below(system, root), partial(read_file, system))
+    threads.sync(path for path, target in found if target is not None)
+    for path, target in found:
+        if target is None:
+            system.unlink(path)
+        else:
+            system.rename(path, target)
+    threads.sync(dict.fromkeys(parent(path) for path, _ in found))
+
+
+def _files_below(system: System, folder: str) -> Iterator[str]:
+    """The full paths of all files. A folder that cannot be read, such as `lost+found`, has none."""
+    try:
+        names = system.listdir(folder)
+    except OSError:
+        return
+    for name in names:
+        if name.endswith("/"):
+            yield from _files_below(system, f"{folder}/{name[:-1]}")
+        else:
+            yield f"{folder}/{name}"
+
+
+def _sync_each(system: System, left: deque[tuple[int, _File | str]], done: list[int]) -> dict[int, SyncFailed]:
+    """Sync numbered files until none is left, or return the first failure. Several threads may do this with the same queue."""
+    while True:
+        try:
+            number, target = left.popleft()
+        except IndexError:
+            return {}
+        try:
+            if isinstance(target, str):
+                _sync_path(system, target)
+            else:
+                _sync_descriptor(system, target.descriptor, target.path)
+        except SyncFailed as failure:
+            return {number: failure}
+        done.append(number)
+
+
+def _sync_path(system: System, path: str) -> None:
+    """Sync a file, or the names in a folder. A deleted file needs no sync."""
+    try:
+        descriptor = system.open(path, os.O_RDONLY)
+    except FileNotFoundError:
+        return
+    except OSError as error:
+        raise SyncFailed(f"{path}: {error.strerror}") from error
+    try:
+        _sync_descriptor(system, descriptor, path)
+    finally:
+        system.close(descriptor)
+
+
+def _sync_descriptor(system: System, descriptor: int, path: str) -> None:
+    try:
+        system.fsync(descriptor)
+    except OSError as error:
+        raise SyncFailed(f"{path}: {error.strerror}") from error
+
+
+def _refusal(path: str, error: OSError) -> StorageError:
+    kind = StorageFull if error.errno in FULL else StorageError
+    return kind(f"{path}: {error.strerror}")

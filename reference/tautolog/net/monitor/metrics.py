@@ -1,0 +1,305 @@
+"""The metrics of one broker.
+
+Names that begin with `kafka_` are those of the JMX exporter with its rules for Kafka, and those of kafka_exporter for groups. So
+existing dashboards and alerts find them. Each broker reports its own replicas, and the groups that it coordinates.
+
+The methods run on the event loop of the broker. They only copy numbers. Another thread makes the text (`tautolog.net.monitor.monitor`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from itertools import accumulate
+from typing import Any, Final, NamedTuple
+
+from tautolog.core.broker import Broker
+from tautolog.core.disk_state import DiskProblem
+from tautolog.core.groups.share.group import ShareGroup
+from tautolog.core.metadata.publisher import Changes
+from tautolog.core.runtime.ports import Instant
+from tautolog.core.runtime.problems import SET_ASIDE
+from tautolog.core.runtime.traffic import Traffic
+from tautolog.net.disk.disk_probe import Space
+from tautolog.net.monitor import health
+from tautolog.net.monitor.meter import Meter
+from tautolog.net.server.node import Driver
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.topic_partition import TopicIdPartition
+
+LEADERS_S: Final = 1.5
+"""How long the lag waits for the end offsets from other brokers."""
+_REPLICAS: Final = "kafka_server_replicamanager_"
+_CONTROLLER: Final = "kafka_controller_kafkacontroller_"
+
+
+class Family(NamedTuple):
+    """One metric. A row has the values of the labels, and then the number. The name of a counter ends in `_total`.
+
+    The number of a histogram is a pair: the cumulative counts of its buckets, and its sum.
+    """
+
+    name: str
+    text: str
+    labels: Sequence[str]
+    rows: Sequence[tuple[Any, ...]]
+
+
+def _single(name: str, text: str, number: float) -> Family:
+    return Family(name, text, (), [(number,)])
+
+
+def of_disk(disk: Space, problem: DiskProblem | None) -> Iterator[Family]:
+    """The metrics of the data directory."""
+    yield _single("tautolog_disk_writable", "1 if the data directory takes writes.", problem is None)
+    if disk.size_bytes:
+        yield _single("tautolog_disk_size_bytes", "The size of the file system with the data.", disk.size_bytes)
+        yield _single("tautolog_disk_free_bytes", "The free bytes of the file system with the data.", disk.free_bytes)
+
+
+class Metrics:
+    """Reads the metrics of a broker. Create it before the broker starts."""
+
+    def __init__(self, broker: Broker, driver: Driver, meter: Meter) -> None:
+        self._broker = broker
+        self._driver = driver
+        self._meter = meter
+        self._traffic: defaultdict[bytes, Traffic] = defaultdict(Traffic)
+        self._in_sync: dict[TopicIdPartition, tuple[int, ...]] = {}
+        self._shrinks = self._expands = 0
+        broker.traffic = self._traffic
+        broker.metadata.subscribe(self._changed)
+
+    def _changed(self, changes: Changes) -> None:
+        """Forget deleted topics. Count the changes of in-sync replicas for the partitions that this broker leads."""
+        for deleted in changes.deleted:
+            self._traffic.pop(deleted.topic_id, None)
+            for index in range(len(deleted.partitions)):
+                self._in_sync.pop((deleted.topic_id, index), None)
+        for partition in changes.partitions:
+            topic = self._broker.image.by_id.get(partition[0])
+            if topic is not None:
+                state = topic.partitions[partition[1]]
+                before = set(self._in_sync.get(partition, state.isr))
+                self._in_sync[partition] = tuple(state.isr)
+                if state.leader == self._broker.node_id:
+                    self._shrinks += not before.issubset(state.isr)
+                    self._expands += not before.issuperset(state.isr)
+
+    async def everything(self) -> list[Family]:
+        """All metrics."""
+        found = [*await self.clients(), *await self._groups()]
+        for part in (
+            self._topics,
+            self._requests,
+            self._replicas,
+            self._logs,
+            self._remote,
+            self._controller,
+            self._health,
+        ):
+            found += part()
+            await asyncio.sleep(0)  # clients are served between the parts
+        return found
+
+    async def clients(self) -> list[Family]:
+        """The metrics of the clients."""
+        clients = self._meter.clients.items()
+        return [
+            Family(f"tautolog_client_{field}_total", text, ["client_id"], [(n, getattr(c, field)) for n, c in clients])
+            for field, text in (
+                ("requests", "Requests of a client."),
+                ("bytes_in", "Bytes of the requests of a client."),
+                ("bytes_out", "Bytes of the answers to a client."),
+            )
+        ]
+
+    def _topics(self) -> Iterator[Family]:
+        topics = self._broker.image.topics.values()
+        for field, text in (
+            ("bytes_in", "Bytes of the record batches that producers have written."),
+            ("bytes_out", "Bytes of the record batches that were sent to consumers."),
+            ("messages_in", "Records that producers have written."),
+            ("messages_out", "Records that were sent to consumers, counted as offsets."),
+        ):
+            rows = [(topic.name, getattr(self._traffic[topic.topic_id], field)) for topic in topics]
+            yield Family(f"kafka_server_brokertopicmetrics_{field.replace('_', '')}_total", text, ["topic"], rows)
+
+    def _requests(self) -> Iterator[Family]:
+        used = [times for times in self._meter.times if any(times.counts)]
+        counts = [(times.name, sum(times.counts)) for times in used]
+        yield Family("kafka_network_requestmetrics_requests_total", "Answered requests.", ["request"], counts)
+        rows = [(times.name, (list(accumulate(times.counts)), 1000 * times.seconds)) for times in used]
+        yield Family("kafka_network_requestmetrics_totaltimems", "Milliseconds until the answer.", ["request"], rows)
+
+    def _replicas(self) -> Iterator[Family]:
+        yield _single(
+            "tautolog_contained_exceptions_total", "Bugs that ended a request or a task.", self._driver.contained
+        )
+        yield _single(
+            "tautolog_set_aside_partitions",
+            "Partitions set aside after a failure.",
+            len(self._broker.replicas.set_aside),
+        )
+        repairs, scrubber = self._broker.repairs, self._broker.scrubber
+        yield _single(
+            "tautolog_damaged_ranges", "Damaged ranges in the logs that are not repaired.", repairs.unrepaired
+        )
+        yield _single("tautolog_damage_found_total", "Damaged ranges that were found.", repairs.found)
+        yield _single("tautolog_damage_repaired_total", "Damaged ranges that were repaired.", repairs.repaired)
+        yield _single("tautolog_scrub_bytes_total", "Bytes that the background check has read.", scrubber.checked_bytes)
+        yield _single("tautolog_scrub_passes_total", "Complete passes of the background check.", scrubber.passes)
+        held = self._broker.replicas.partitions.values()
+        led = [partition for partition in held if partition.leads]
+        behind = [partition for partition in led if len(partition.isr) < len(partition.replicas)]
+        stopped = sum(not partition.has_quorum() for partition in behind)
+        for name, text, number in (
+            ("partitioncount", "Replicas on this broker.", len(held)),
+            ("leadercount", "Partitions that this broker leads.", len(led)),
+            ("underreplicatedpartitions", "Led partitions with a replica that is not in sync.", len(behind)),
+            ("underminisrpartitioncount", "Led partitions with too few in-sync replicas for acks=all.", stopped),
+            ("isrshrinks_total", "Changes that removed an in-sync replica of a led partition.", self._shrinks),
+            ("isrexpands_total", "Changes that added an in-sync replica to a led partition.", self._expands),
+        ):
+            yield _single(_REPLICAS + name, text, number)
+
+    def _logs(self) -> Iterator[Family]:
+        held = self._broker.replicas.partitions.values()
+        for name, field, text in (
+            ("size", "size_bytes", "Bytes of a replica."),
+            ("logstartoffset", "start_offset", "The first offset of a replica."),
+            ("logendoffset", "end_offset", "The next offset of a replica."),
+        ):
+            rows = [(partition.topic, partition.index, getattr(partition.log, field)) for partition in held]
+            yield Family(f"kafka_log_log_{name}", text, ["topic", "partition"], rows)
+
+    def _remote(self) -> Iterator[Family]:
+        store = self._broker.object_store
+        if not store.url:
+            return
+        yield _single(
+            "tautolog_remote_storage_up", "0 while the requests to the object store fail.", not store.outages.reason
+        )
+        for name, field, text in (
+            ("requests", "requests", "Finished requests to the object store."),
+            ("failures", "failures", "Requests to the object store that failed or got no answer."),
+            ("bytes", "size_bytes", "Bytes that were written to the object store or read from it."),
+        ):
+            rows = [(operation, getattr(counts, field)) for operation, counts in store.outages.counts.items()]
+            yield Family(f"tautolog_remote_storage_{name}_total", text, ["operation"], rows)
+        tiering, led = self._broker.tiering, [one for one in self._broker.replicas.partitions.values() if one.leads]
+        yield _single(
+            "tautolog_remote_copy_lag_bytes",
+            "Bytes of complete segments that wait for their upload.",
+            tiering.lag_bytes(),
+        )
+        yield _single(
+            "tautolog_remote_removed_objects_total",
+            "Objects that were removed from the store.",
+            tiering.removed_objects,
+        )
+        reads = self._broker.replicas.remote_reads
+        yield _single(
+            "tautolog_remote_fetch_bytes_total", "Bytes of remote records that were read for clients.", reads.sent_bytes
+        )
+        yield _single("tautolog_remote_cache_bytes", "Bytes in the cache of the remote reads.", reads.cache.size)
+        yield _single("tautolog_remote_queued_reads", "Remote reads that wait for their turn.", reads.cache.queued)
+        yield _single(
+            "tautolog_remote_damage_found_total", "Missing or damaged objects that reads have met.", reads.damage.found
+        )
+        sizes = [(one.topic, one.index, one.remote.size_bytes) for one in led if one.remote.start_offset >= 0]
+        yield Family(
+            "tautolog_remote_size_bytes", "Bytes of a led partition in the object store.", ["topic", "partition"], sizes
+        )
+
+    def _controller(self) -> Iterator[Family]:
+        """Only the active controller reports the numbers of the cluster. So the sum over all nodes is right."""
+        image, active = self._broker.image, self._broker.quorum.leader is not None
+        fenced = sum(broker.fenced for broker in image.brokers.values())
+        offline = sum(state.leader < 0 for topic in image.topics.values() for state in topic.partitions)
+        for name, text, number in (
+            ("activecontrollercount", "1 on the active controller.", 1),
+            ("activebrokercount", "Brokers that are not fenced.", len(image.brokers) - fenced),
+            ("fencedbrokercount", "Brokers that are fenced.", fenced),
+            ("globaltopiccount", "Topics of the cluster.", len(image.topics)),
+            ("globalpartitioncount", "Partitions of the cluster.", image.partition_count),
+            ("offlinepartitionscount", "Partitions without a leader.", offline),
+        ):
+            yield _single(_CONTROLLER + name, text, number if active else 0)
+
+    def _health(self) -> Iterator[Family]:
+        """Other nodes than the active controller have no numbers of the quorum, because 0 spare voters would be an alarm."""
+        rows = [(kind, health.SEVERITIES[kind], number) for kind, number in health.problems(self._broker).items()]
+        text = "The nodes or partitions with a problem that `tautolog cluster health` reports."
+        yield Family("tautolog_cluster_problems", text, ["kind", "severity"], rows)
+        aside = Counter(
+            (one.topic, one.partition, one.offsets, one.why, health.SEVERITIES[SET_ASIDE[one.acknowledged]])
+            for one in self._broker.replicas.aside.entries.values()
+        )
+        text = "Ranges of records that this broker has set aside, until `tautolog cluster set-aside` saves or discards them."
+        labels = ["topic", "partition", "offsets", "why", "severity"]
+        yield Family("tautolog_set_aside_ranges", text, labels, [(*row, number) for row, number in aside.items()])
+        if (quorum := health.quorum(self._broker)) is not None:
+            counting = sum(voter.follows for voter in quorum.voters.values())
+            yield _single("tautolog_quorum_voters", "Voters of the metadata quorum.", len(quorum.voters))
+            yield _single("tautolog_quorum_counting_voters", "Voters that follow the log with their disk.", counting)
+            yield _single("tautolog_quorum_spare_voters", "How many more voters may fail.", quorum.spare)
+
+    async def _groups(self) -> list[Family]:
+        """The committed offsets and the lags. A partition has no lag while its leader does not answer."""
+        topics = self._broker.image.topics
+        ids = {name: topic.topic_id for name, topic in topics.items()}
+        offsets = [
+            (group.group_id, topic, index, committed.offset)
+            for group in self._broker.groups.groups.values()
+            for topic, partitions in group.offsets.items()
+            for index, committed in partitions.items()
+            if topic in topics and 0 <= index < len(topics[topic].partitions) and committed.offset >= 0
+        ]
+        by_leader: defaultdict[int, set[TopicIdPartition]] = defaultdict(set)
+        for _, topic, index, _ in offsets:
+            by_leader[topics[topic].partitions[index].leader].add((ids[topic], index))
+        ends: dict[TopicIdPartition, int] = {}
+        for found in await asyncio.gather(*map(self._ends, by_leader.values())):
+            ends |= found
+        lags = [
+            (group, topic, index, max(0, ends[ids[topic], index] - offset))
+            for group, topic, index, offset in offsets
+            if (ids[topic], index) in ends
+        ]
+        shared = [group for group in self._broker.groups.groups.values() if isinstance(group, ShareGroup)]
+        for rows in await asyncio.gather(*map(self._share_lags, shared)):
+            lags += rows
+        labels = ["consumergroup", "topic", "partition"]
+        return [
+            Family("kafka_consumergroup_current_offset", "The committed offset of a group.", labels, offsets),
+            Family("kafka_consumergroup_lag", "Records that a group has not committed or finished.", labels, lags),
+        ]
+
+    async def _ends(self, partitions: set[TopicIdPartition]) -> dict[TopicIdPartition, int]:
+        """Ask one leader for its high watermarks."""
+        ends = await self._ask(self._broker.groups.share_offsets.find_ends, list(partitions))
+        return {partition: end for partition, end in ends.items() if not isinstance(end, ErrorCode)}
+
+    async def _share_lags(self, group: ShareGroup) -> list[tuple[str, str, int, int]]:
+        """The unfinished records of a share group, in each partition."""
+        names, partitions = dict(group.partitions.names), list(group.partitions.initialized)
+        starts = (
+            await self._ask(self._broker.groups.share_offsets.describe, group.group_id, partitions)
+            if partitions
+            else {}
+        )
+        return [(group.group_id, names[at[0]], at[1], start.lag) for at, start in starts.items() if start.lag >= 0]
+
+    async def _ask(self, question: Callable[..., None], *arguments: Any) -> dict[TopicIdPartition, Any]:
+        """Call a function of the core whose last argument gets the answer. The answer is empty after `LEADERS_S`."""
+        answer: asyncio.Future[dict[TopicIdPartition, Any]] = asyncio.get_running_loop().create_future()
+
+        def step(now: Instant) -> None:
+            self._broker.now = now
+            question(*arguments, answer.set_result)
+
+        self._driver.step(step)
+        await asyncio.wait([answer], timeout=LEADERS_S)
+        return answer.result() if answer.done() else {}

@@ -1,0 +1,411 @@
+"""Requests to other nodes: each `Call` that the node makes gets exactly one outcome.
+
+Calls to one address with the same channel share a connection, and get their answers in order. The first call opens the connection.
+The first request on it is ApiVersions, which returns the supported versions of the other side. A login follows, if the listener
+needs one. When a connection ends, all calls on
+it fail, and the next call opens a new connection. A call fails when no byte has moved for its timeout. That closes the connection,
+because the answers to later calls would be late too.
+
+Calls are not retried here: only the node knows whether that is safe. The node gets an outcome in a later step, never during
+`Calls.send`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, NamedTuple, cast
+
+from tautolog.core.runtime.node import Address, Answer, Call, Failure, FailureKind, Outcome
+from tautolog.core.runtime.queues import LINK_BYTES
+from tautolog.net.security.client import ClientSecurity
+from tautolog.net.security.tls import explain
+from tautolog.net.server.envelopes import unwrap, wrap
+from tautolog.net.server.node import Say
+from tautolog.protocol.codec import decode_response, encode_request
+from tautolog.protocol.errors import ProtocolError
+from tautolog.protocol.frames import MAX_FRAME, SIZE_BYTES, split
+from tautolog.protocol.messages.api_keys import API_VERSIONS, ENVELOPE
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from tautolog.protocol.sasl import Requests
+from tautolog.protocol.scram import LoginError
+
+LARGEST_ANSWER: Final = 0x4000_0000
+READ_BYTES: Final = 64 * 1024
+"""The size of the first read of an answer. The rest of a larger one is read to its final place."""
+TRUSTED_BYTES: Final = 4 << 20
+"""An answer gets this much memory because of its announced size. It gets more only as its bytes arrive."""
+LARGEST_FORWARDED: Final = 16 << 20
+"""The limit for the request of a client: twice the largest batch of metadata. Other calls have the limit of the listener."""
+PROGRESS_S: Final = 0.2
+"""The interval at which the node learns that an answer still arrives."""
+CONNECT_S: Final = 3.0
+"""The kernel waits longer and longer between its attempts to connect. A new attempt notices sooner that a network works again."""
+MOST_REFUSALS: Final = 10
+"""So many connections to an address may end without an answered call. A crash ends a few, and the next call must notice it at once."""
+REFUSED_PAUSE_S: Final = 1.0
+"""After each further refusal, calls fail for this time without a new connection. Handshakes and logins cost much CPU time."""
+
+Versions = tuple[int, int]
+Destination = tuple[str, int, str]
+"""Host, port and channel."""
+
+
+class Secured(NamedTuple):
+    """`client()` returns the TLS context and the login for a new connection. `say` logs why they fail."""
+
+    client: Callable[[], ClientSecurity | None]
+    say: Say
+
+
+class Calls:
+    """All connections from one node to others. `answered(number, outcome)` passes the outcome of a call to the node."""
+
+    def __init__(self, answered: Callable[[int, Outcome], None], secured: Secured | None = None) -> None:
+        self.answered = answered
+        self.secured = secured
+        self.progress: Callable[[Any], None] = lambda _mark: None
+        """Passes the `progress` of a call to the node."""
+        self.contain: Callable[[str, Exception], None] = lambda _what, _error: None
+        """Reports a bug that has ended one call."""
+        self.problems: dict[Address, str] = {}
+        """The last logged problem with TLS or the login, for each address."""
+        self.refusals: dict[Address, tuple[int, float]] = {}
+        """The number of refusals since the last answered call, and the time of the last one, for each address."""
+        self.loop = asyncio.get_running_loop()
+        self.shared_buffer = memoryview(bytearray(READ_BYTES))
+        self._channels: dict[Destination, _Channel] = {}
+
+    def send(self, call: Call) -> None:
+        """Send a request, over a new connection if there is none."""
+        destination = (*call.to, call.channel)
+        channel = self._channels.get(destination)
+        if channel is None:
+            count, last_s = self.refusals.get(call.to, (0, 0.0))
+            if count > MOST_REFUSALS and self.loop.time() < last_s + REFUSED_PAUSE_S:
+                failure = Failure(FailureKind.UNREACHABLE, f"{call.to[0]}:{call.to[1]} does not accept this node")
+                self.loop.call_soon(lambda: self.answered(call.number, failure))  # `close` may replace `answered`
+                return
+            channel = self._channels[destination] = _Channel(self, destination)
+        channel.send(call)
+
+    def ended(self, destination: Destination) -> None:
+        """A connection has ended."""
+        del self._channels[destination]
+
+    def close(self) -> None:
+        """End all connections. The node gets no more outcomes."""
+        self.answered = lambda _number, _outcome: None
+        for channel in list(self._channels.values()):
+            channel.end(Failure(FailureKind.RESET))
+
+
+class _Pending:
+    """A request without an outcome. `finish` is called once with the outcome."""
+
+    __slots__ = ("call", "finish", "large", "last_byte", "number", "open", "timer", "version")
+
+    def __init__(self, call: Call, finish: Callable[[Outcome], None]) -> None:
+        self.call = call
+        self.finish = finish
+        self.timer: asyncio.TimerHandle | None = None
+        self.open = True
+        self.large = False
+        """Whether the socket could not take the whole request at once. It ends at `last_byte` of the connection."""
+        self.last_byte = 0
+        self.number = self.version = 0  # `number` is the correlation id; both are set when the request is sent
+
+    def end(self, outcome: Outcome) -> None:
+        """Set the outcome. Later outcomes are ignored."""
+        if self.open:
+            self.open = False
+            if self.timer is not None:
+                self.timer.cancel()
+            self.finish(outcome)
+
+
+class _Channel(asyncio.BufferedProtocol):
+    """One connection, from its first call to its end."""
+
+    def __init__(self, calls: Calls, destination: Destination) -> None:
+        self._calls = calls
+        self._destination = destination
+        self._transport: asyncio.Transport | None = None
+        self._frames = _Frames(calls.shared_buffer)
+        self._known: dict[int, Versions] | None = None  # API key -> the versions that the other side supports
+        self._unsent: list[_Pending] = []
+        self._sent: deque[_Pending] = deque()
+        self._requests = self._written = 0
+        self._received_s = self._told_s = 0.0
+        self._closed = self._accepted = False
+        self._security = None if calls.secured is None else calls.secured.client()
+        self._connecting = calls.loop.create_task(self._connect())
+
+    def send(self, call: Call) -> None:
+        """Send a request as soon as the versions are known."""
+        pending = _Pending(call, lambda outcome: self._calls.answered(call.number, outcome))
+        if self._known is None:
+            self._unsent.append(pending)
+        else:
+            self._request(pending, self._known)
+        self._expect(pending, call.timeout_ms / 1000)
+
+    def end(self, failure: Failure) -> None:
+        """Close the connection. All calls on it fail."""
+        self._close()
+        pending = (*self._sent, *self._unsent)
+        self._sent.clear()
+        self._unsent.clear()
+        for one in pending:
+            one.end(failure)
+
+    def _expect(self, pending: _Pending, delay_s: float) -> None:
+        pending.timer = self._calls.loop.call_later(delay_s, self._time_out, pending, self._taken())
+
+    def _taken(self) -> int:
+        """The number of bytes that the socket has taken."""
+        return 0 if self._transport is None else self._written - self._transport.get_write_buffer_size()
+
+    def _time_out(self, pending: _Pending, taken: int) -> None:
+        """End the connection, unless bytes have moved. The socket had `taken` bytes when this timer was set."""
+        timeout_s = pending.call.timeout_ms / 1000
+        leaves = pending.large and taken < min(self._taken(), pending.last_byte)
+        left_s = timeout_s if leaves else self._received_s + timeout_s - self._calls.loop.time()
+        if leaves or (self._received_s and left_s > 0.001):
+            self._expect(pending, left_s)
+            return
+        self._close()
+        pending.end(Failure(FailureKind.TIMED_OUT, f"no answer within {pending.call.timeout_ms} ms"))
+        self.end(Failure(FailureKind.RESET, "the connection was closed because another call on it timed out"))
+
+    def _close(self) -> None:
+        """Close the connection. Later calls to this destination open a new one."""
+        if not self._closed:
+            self._closed = True
+            self._calls.ended(self._destination)
+            if self._transport is None:
+                self._connecting.cancel()
+            else:
+                self._transport.abort()
+
+    def abandon(self) -> None:
+        """A bug has interrupted a callback of this connection."""
+        self._calls.loop.call_soon(self.end, Failure(FailureKind.RESET, "the connection was closed because of a bug"))
+
+    # the connection
+
+    async def _connect(self) -> None:
+        """Try the addresses of the host in turn."""
+        host, port, _ = self._destination
+        loop = self._calls.loop
+        error: Exception = OSError("the host has no address")
+        tls: dict[str, Any] = {}
+        if self._security is not None and self._security.tls is not None:
+            tls = {"ssl": self._security.tls, "server_hostname": host}
+        try:
+            for *_, address in await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+                try:
+                    async with asyncio.timeout(CONNECT_S):
+                        await loop.create_connection(lambda: self, str(address[0]), int(address[1]), **tls)
+                except ssl.SSLError as failure:
+                    self._not_accepted(explain(failure))
+                    return
+                except OSError as refusal:
+                    error = refusal
+                else:
+                    return
+        except (OSError, ValueError) as unknown:
+            error = unknown
+        kind = FailureKind.UNREACHABLE
+        if isinstance(error, ConnectionRefusedError):
+            kind = FailureKind.REFUSED
+        elif isinstance(error, ConnectionResetError):  # the process ended before it could accept the connection
+            kind = FailureKind.RESET
+        self.end(Failure(kind, f"{host}:{port}: {error}"))
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """The connection is open: request the versions of the other side."""
+        self._transport = cast("asyncio.Transport", transport)
+        if self._closed:
+            self._transport.abort()
+        else:
+            self._continue(self._opening(), None)
+
+    def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002  # the size of the frame says more
+        """Return the buffer for the next bytes."""
+        return self._frames.room()
+
+    def buffer_updated(self, nbytes: int) -> None:
+        """Pass each complete answer to the node."""
+        if self._known is not None:
+            self._received_s = self._calls.loop.time()
+        try:
+            for frame in self._frames.take(nbytes):
+                if self._closed:
+                    return
+                self._answer(frame)
+            if self._frames.incomplete and self._sent and self._received_s >= self._told_s + PROGRESS_S:
+                self._told_s = self._received_s
+                if self._sent[0].call.progress is not None:
+                    self._calls.progress(self._sent[0].call.progress)
+        except ProtocolError as error:
+            self.end(Failure(FailureKind.RESET, f"the answer cannot be read: {error}"))
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """The other side or the network has ended the connection."""
+        if isinstance(exc, ssl.SSLError) and self._known is None:
+            self._not_accepted(explain(exc))
+        self._count_refusal()
+        self.end(Failure(FailureKind.RESET, str(exc or "the other side closed the connection")))
+
+    # requests and answers
+
+    def _request(self, pending: _Pending, known: dict[int, Versions]) -> None:
+        """Send a request in the highest version that both sides support."""
+        call = pending.call
+        version = _common(call.versions, known.get(call.key))
+        if version is None:
+            text = f"{call.to[0]}:{call.to[1]} does not know API key {call.key} in versions {call.versions[0]}-{call.versions[1]}"
+            self._calls.loop.call_soon(pending.end, Failure(FailureKind.UNSUPPORTED, text))
+        elif self._sent and self._written - self._taken() > LINK_BYTES:
+            text = f"too many bytes wait for the connection to {call.to[0]}:{call.to[1]}"
+            self._calls.loop.call_soon(pending.end, Failure(FailureKind.UNREACHABLE, text))
+        else:
+            self._write(pending, version)
+
+    def _write(self, pending: _Pending, version: int) -> None:
+        assert self._transport is not None
+        call = pending.call
+        self._requests += 1
+        pending.number = self._requests
+        pending.version = version
+        try:
+            if call.client is None:
+                frame = encode_request(call.key, version, pending.number, call.client_id(call.channel), call.body)
+            else:
+                frame = encode_request(ENVELOPE, 0, pending.number, call.channel, wrap(call, version))
+        except Exception as error:  # noqa: BLE001  # it ends only this call
+            self._calls.loop.call_soon(pending.end, Failure(FailureKind.UNSUPPORTED, f"it cannot be written: {error}"))
+            self._calls.loop.call_soon(self._calls.contain, f"a call with API key {call.key}", error)
+            return
+        size, most = sum(map(len, frame)), MAX_FRAME if call.client is None else LARGEST_FORWARDED
+        if size - SIZE_BYTES > most:  # the other side would close the connection, and with it end other calls
+            text = f"a request of {size} bytes cannot be sent to another node, the limit is {most}"
+            self._calls.loop.call_soon(pending.end, Failure(FailureKind.TOO_LARGE, text))
+            return
+        self._sent.append(pending)
+        self._transport.writelines(frame)
+        pending.last_byte = self._written = self._written + size
+        pending.large = self._transport.get_write_buffer_size() > 0
+
+    def _answer(self, frame: memoryview) -> None:
+        """Handle an answer. It must belong to the oldest request."""
+        if not self._sent:
+            raise ProtocolError("it belongs to no request")
+        pending = self._sent[0]
+        call, version = pending.call, pending.version
+        number, message = decode_response(*((call.key, version) if call.client is None else (ENVELOPE, 0)), frame)
+        if number != pending.number:
+            raise ProtocolError(f"it belongs to request {number}, and request {pending.number} comes first")
+        self._sent.popleft()
+        if not self._accepted and self._known is not None:
+            self._accepted = True
+            self._calls.refusals.pop(call.to, None)
+        pending.end(Answer(version, message if call.client is None else unwrap(call.key, version, message)))
+
+    # the first requests
+
+    def _opening(self) -> Requests:
+        """Ask for the versions of the other side, log in, and send the waiting calls."""
+        versions: ApiVersionsResponse = yield API_VERSIONS, 0, ApiVersionsRequest()  # every node supports version 0
+        if versions.error_code:
+            raise ProtocolError(f"ApiVersions was refused with error {versions.error_code}")
+        if self._security is not None:
+            yield from self._security.login()
+        self._calls.problems.pop(self._destination[:2], None)
+        self._known = known = {api.api_key: (api.min_version, api.max_version) for api in versions.api_keys}
+        unsent, self._unsent = self._unsent, []
+        for pending in unsent:
+            self._request(pending, known)
+
+    def _continue(self, opening: Requests, outcome: Outcome | None) -> None:
+        """Pass an answer to `_opening`, and send its next request."""
+        if isinstance(outcome, Failure):
+            return
+        try:
+            key, version, body = opening.send(None if outcome is None else outcome.message)
+        except StopIteration:
+            return
+        except LoginError as error:
+            self._not_accepted(str(error))
+        else:
+            call = Call(0, self._destination[:2], self._destination[2], key, (version, version), body, 0)
+            self._write(_Pending(call, partial(self._continue, opening)), version)
+
+    def _not_accepted(self, reason: str) -> None:
+        """TLS or the login has failed. The node tries again and again, so the log says it only once."""
+        host, port, _ = self._destination
+        text = f"cannot connect to the node at {host}:{port}: {reason}"
+        if self._calls.secured is not None and self._calls.problems.get((host, port)) != reason:
+            self._calls.problems[host, port] = reason
+            self._calls.secured.say("error", text)
+        self._count_refusal()
+        self.end(Failure(FailureKind.UNREACHABLE, text))
+
+    def _count_refusal(self) -> None:
+        """A node that expects another protocol, or that misses a permission, only closes the connection. So that counts, too."""
+        if self._calls.secured is not None and not self._closed and not self._accepted:
+            count, _ = self._calls.refusals.get(self._destination[:2], (0, 0.0))
+            self._calls.refusals[self._destination[:2]] = count + 1, self._calls.loop.time()
+
+
+def _common(spoken: Versions, known: Versions | None) -> int | None:
+    """The highest version in both ranges."""
+    if known is None:
+        return None
+    highest = min(spoken[1], known[1])
+    return highest if highest >= max(spoken[0], known[0]) else None
+
+
+class _Frames:
+    """Splits a stream into frames. The stream can arrive in pieces of any size.
+
+    A frame begins in the buffer that all connections share. If it is incomplete, it gets a buffer of its own, and the socket writes the
+    rest there. So the records for a follower are not copied. Frames are views of memory that does not change later.
+    """
+
+    def __init__(self, shared: memoryview) -> None:
+        self._shared = shared
+        self._own: memoryview | None = None
+        self._filled = 0
+
+    @property
+    def incomplete(self) -> bool:
+        """Whether a part of a frame has arrived."""
+        return self._own is not None
+
+    def room(self) -> memoryview:
+        """Return the buffer for the next bytes. Call `take` before another connection reads."""
+        return self._shared if self._own is None else self._own[self._filled :]
+
+    def take(self, count: int) -> list[memoryview]:
+        """`count` bytes have arrived in `room`. Return the frames that are complete now, without their sizes."""
+        if self._own is None:
+            data = memoryview(bytes(self._shared[:count]))
+        else:
+            self._filled += count
+            if self._filled < len(self._own):
+                return []
+            data, self._own = self._own.toreadonly(), None
+        frames, end, needed = split(data, LARGEST_ANSWER)
+        if end < len(data):
+            self._filled = len(data) - end
+            # After an invalid size, `needed` is too small. Then the next byte lets `split` raise its error.
+            size = min(max(needed, self._filled + 1), max(TRUSTED_BYTES, 2 * self._filled))
+            self._own = memoryview(bytearray(size))
+            self._own[: self._filled] = data[end:]
+        return frames

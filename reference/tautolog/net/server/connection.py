@@ -1,0 +1,638 @@
+"""One client's connection: it reads requests, passes them to the node, and writes the answers.
+
+A connection works in turns. A turn serves the received requests, writes the answers that can be sent, and decides whether to read
+more. Received bytes start a turn. The end of a wait does so, too: an answer is ready, or the socket is writable again.
+
+Back-pressure limits the memory for one peer:
+
+* A request may have to wait for the answers to earlier requests (`tautolog.net.server.answers`).
+* While the socket is not writable, no request is served, and soon nothing is read.
+* A client that has exceeded its quota is not served for some time.
+* A request waits while the queue that it would add to has no room for this connection (`tautolog.core.runtime.queues`).
+
+While a request waits, little more is read, so TCP slows the peer down.
+
+Produce requests that have arrived together go to the node as one run (`tautolog.protocol.runs`).
+
+The node gets views of the receive buffer. They are writable, and valid until the call returns.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from enum import Enum
+from typing import Final, cast
+
+from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.ports import Instant
+from tautolog.core.runtime.queues import BATCH_BYTES, count_records
+from tautolog.net.monitor.meter import Sample
+from tautolog.net.server.answers import FETCHES, Answers, OpenRequest, OpenRun, Throttled, UnknownVersion
+from tautolog.net.server.listener import LINGER_MS, Listener
+from tautolog.net.server.receiving import ReceiveBuffer
+from tautolog.protocol import runs
+from tautolog.protocol.codec import decode_request
+from tautolog.protocol.errors import ErrorCode, ProtocolError
+from tautolog.protocol.frames import SIZE_BYTES, split
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.api_keys import API_VERSIONS, ENVELOPE, FETCH, METADATA, PRODUCE
+from tautolog.protocol.messages.api_versions import ApiVersionsRequest
+from tautolog.protocol.messages.envelope import EnvelopeResponse
+from tautolog.protocol.messages.fetch import FetchRequest
+from tautolog.protocol.messages.produce import ProduceRequest
+from tautolog.protocol.records.batch import HEADER_SIZE
+
+MOST_UNSERVED: Final = 64 * 1024
+"""If requests of a peer have to wait and this many bytes are unserved, nothing more is read."""
+MOST_UNSENT: Final = 256 * 1024
+"""If this many bytes of answers are ready, they are written before the next request is served."""
+TURN: Final = 64
+"""After this number of requests, other connections have their turn."""
+JOINED: Final = 128 * 1024
+"""Small answers up to this size are joined, and written with one call."""
+SMALL_FETCH: Final = 256 * 1024
+"""The most that a fetch returns while the queue of answers is crowded."""
+LARGE_REQUEST: Final = 16 * 1024
+"""A smaller request neither counts in the queue of requests nor waits for it, so heartbeats and commits always pass."""
+ORPHANED_MS: Final = 35_000
+"""A request without an answer counts for this time after its connection has ended, because the node may still forward it."""
+
+
+class State(Enum):
+    """`STOPPING`: no more requests are served, but answers are still sent. `CLOSED`: the connection has ended or is closing."""
+
+    OPEN = "open"
+    STOPPING = "stopping"
+    CLOSED = "closed"
+
+
+class Connection(asyncio.BufferedProtocol):
+    """A `BufferedProtocol`: asyncio reads into the buffer of this class."""
+
+    __slots__ = (
+        "_acks",
+        "_answers",
+        "_buffer",
+        "_ended",
+        "_frame_limit",
+        "_large",
+        "_listener",
+        "_muted",
+        "_open_bytes",
+        "_queues",
+        "_read_enough",
+        "_reading",
+        "_run_limit",
+        "_sample",
+        "_state",
+        "_transport",
+        "_turn_due",
+        "_unsent",
+        "_unsynced",
+        "blocked_ms",
+        "last_key",
+        "last_ms",
+        "peer",
+    )
+
+    def __init__(self, listener: Listener) -> None:
+        self._listener = listener
+        self._transport: asyncio.Transport = None  # type: ignore[assignment]  # set before anything else is called
+        self._state = State.OPEN
+        self._buffer = ReceiveBuffer(listener.shared_buffer)
+        self._answers = Answers()
+        self._acks: int | None = None  # of the last Produce request; with 0, only the log can tell of a loss
+        self._ended = False  # the peer sends nothing more
+        self._frame_limit = listener.frame_limit
+        self._reading = True
+        self._run_limit = runs.MOST_BATCHES
+        self._sample = Sample()
+        self._muted: asyncio.TimerHandle | None = None
+        self._turn_due = False
+        self._queues = listener.queues
+        self._large = self._open_bytes = self._unsent = self._unsynced = 0  # what this connection counts in them
+        self._read_enough = False
+        self.peer = Peer(0, "")
+        self.last_key = API_VERSIONS
+        """The API key of the last request. Any peer may send ApiVersions, even without a login."""
+        self.last_ms = 0
+        """The time of the last received bytes or the last answer."""
+        self.blocked_ms: int | None = None
+        """The time since when the socket is not writable, or None if it is."""
+
+    # called by asyncio
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """A client has connected."""
+        self._transport = transport = cast("asyncio.Transport", transport)
+        transport.set_write_buffer_limits(0)  # a partly sent answer stays in memory: one large answer is enough
+        self.last_ms = self._listener.now().monotonic_ms
+        host = (transport.get_extra_info("peername") or ("unknown", 0))[0]
+        self.peer = Peer(self._listener.next_connection(), f"/{host}", self._listener.name)
+        self._listener.connected(self)
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002  # the reason makes no difference
+        """The connection has ended on either side."""
+        self._state = State.CLOSED
+        if self._acks == 0 and self._has_unserved_produce():
+            self._listener.warn(
+                f"{self.name}: the connection has ended, and its last records with acks=0 are not stored"
+            )
+        self._leave_queues()
+        self._answers = Answers()
+        if self._muted is not None:
+            self._muted.cancel()
+        self._listener.disconnected(self)
+
+    def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002  # the kernel tells how much there is
+        """Return the buffer for the next bytes."""
+        return self._buffer.room()
+
+    def buffer_updated(self, nbytes: int) -> None:
+        """Serve the requests in the buffer after `nbytes` have arrived."""
+        if self._state is State.OPEN:
+            self._buffer.end += nbytes
+            self._take_turn()
+        elif self._state is State.STOPPING and self._acks == 0 and nbytes > HEADER_SIZE:  # the end of TLS is shorter
+            self._listener.cut_off.add(self.peer.connection)
+
+    def eof_received(self) -> bool:
+        """The peer has closed its side. Return whether the connection stays open for requests that it has sent before."""
+        self._ended = True
+        return self._state is State.OPEN and self._buffer.begin < self._buffer.end and self._has_more_to_serve()
+
+    def pause_writing(self) -> None:
+        """The socket is not writable any more. Called while `_send` writes."""
+        self.blocked_ms = self._listener.now().monotonic_ms
+        # A partly sent chunk stays in memory.
+        self._count_unsent(max(self._transport.get_write_buffer_size(), self._answers.size))
+
+    def resume_writing(self) -> None:
+        """The socket is writable again, and all answers are written."""
+        self.blocked_ms = None
+        self._count_unsent(0)
+        self.continue_soon()
+
+    # called by the listener
+
+    def refuse(self, reason: str) -> None:
+        """End the connection because of a protocol error, and log the reason. Answers to earlier requests are still sent."""
+        if self._state is not State.CLOSED:
+            if reason:
+                self._listener.warn(f"{self.name}: {reason}; the connection is closed")
+            self._send()
+            self.close()
+
+    def refuse_forwarded(self, reason: str) -> None:
+        """End the open envelope with an error. After a closed connection, the other node would send it again and again."""
+        if reason:
+            self._listener.warn(f"{self.name}: {reason}; the forwarded request is refused")
+        if self._answers.open and self._answers.open[-1].key == ENVELOPE:
+            self._answers.open[-1].answer(EnvelopeResponse(None, ErrorCode.UNKNOWN_SERVER_ERROR))
+
+    def mute(self, milliseconds: int) -> None:
+        """Serve no more requests for this time, or until an earlier `mute` ends, if that is later."""
+        loop = self._listener.loop
+        until = loop.time() + milliseconds / 1000
+        if self._muted is not None:
+            until = max(until, self._muted.when())
+            self._muted.cancel()
+        self._muted = loop.call_at(until, self._unmute)
+
+    @property
+    def muted_ms(self) -> int:
+        """How long the connection stays muted."""
+        return 0 if self._muted is None else max(0, int(1000 * (self._muted.when() - self._listener.loop.time())))
+
+    def _unmute(self) -> None:
+        self._muted = None
+        self.continue_soon()
+
+    def close(self) -> None:
+        """End the connection after the written answers are sent."""
+        self._state = State.CLOSED
+        self.last_ms = self._listener.now().monotonic_ms
+        self._transport.close()
+
+    def abort(self) -> None:
+        """End the connection at once."""
+        self._state = State.CLOSED
+        self._count_unsent(0)
+        self._transport.abort()
+
+    def blocks_others(self, now_ms: int) -> str | None:
+        """Why this connection keeps a full queue from moving, or None."""
+        queues, silent = self._queues, now_ms - self.last_ms > LINGER_MS
+        if queues.answers.full and self.blocked_ms is not None and now_ms - self.blocked_ms > LINGER_MS:
+            return "does not read its answers"
+        if (
+            queues.receiving.full
+            and self._reading
+            and silent
+            and self._buffer.end - self._buffer.begin >= MOST_UNSERVED
+        ):
+            return "does not send the rest of its request"
+        if queues.requests.full and queues.requests.waiting and self._open_bytes and silent:
+            return "has a large request without an answer"
+        return None
+
+    @property
+    def waits_for_sync(self) -> bool:
+        """Whether an answer is decided, but not durable yet."""
+        return any(request.decided and request.answer_bytes is None for request in self._answers.open)
+
+    def abandon(self) -> None:
+        """A bug has interrupted a callback of this connection."""
+        self.abort()
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether records of this connection have arrived, and are not stored yet."""
+        if self.peer.connection in self._queues.records.held:
+            return True
+        if not self._acks and not self._read_enough:  # nobody sends an incomplete request again
+            return self._has_unserved_produce()
+        return self._unserved_records() > 0
+
+    @property
+    def acks(self) -> int | None:
+        """The `acks` of the last Produce request."""
+        return self._acks
+
+    def stop_reading(self) -> None:
+        """Serve only the requests that have arrived."""
+        self._read_enough = True
+        if self._state is State.OPEN:
+            self._read_on()
+
+    def stop(self) -> int:
+        """Serve no more requests. Answers are still sent. Return the number of records that were received and not served."""
+        if self._state is not State.OPEN:
+            return 0
+        dropped = self._unserved_records()
+        self._state, self._read_enough = State.STOPPING, False
+        self._buffer.release()
+        return dropped
+
+    def _has_unserved_produce(self) -> bool:
+        """Whether the buffer has a Produce request, or the beginning of one."""
+        data, at = self._buffer.data, self._buffer.begin
+        while (key_end := at + SIZE_BYTES + 2) <= self._buffer.end:
+            if int.from_bytes(data[at + SIZE_BYTES : key_end], "big") == PRODUCE:
+                return True
+            at += SIZE_BYTES + int.from_bytes(data[at : at + SIZE_BYTES], "big")
+        return False
+
+    def _unserved_records(self) -> int:
+        buffer, count = self._buffer, 0
+        with suppress(ProtocolError):  # nothing after it would be served
+            for frame in split(buffer.data[buffer.begin : buffer.end], self._frame_limit)[0]:
+                if int.from_bytes(frame[:2], "big") == PRODUCE:
+                    count += count_records(cast("ProduceRequest", decode_request(frame)[4]))
+        return count
+
+    def finish(self) -> None:
+        """After `stop`: close the sending side, and wait until the peer closes the connection.
+
+        If this side closed first and the peer had sent more requests, the kernel would reset the connection. Then the peer could
+        lose answers.
+        """
+        if self._state is State.STOPPING and self._ended:
+            self.close()
+        elif self._state is State.STOPPING:
+            self._transport.write_eof()
+            self._transport.resume_reading()
+
+    @property
+    def name(self) -> str:
+        """The peer's address, for log lines."""
+        host, port = (self._transport.get_extra_info("peername") or ("unknown", 0))[:2]
+        return f"{host}:{port}"
+
+    @property
+    def closed(self) -> bool:
+        """Whether the connection has ended or is closing."""
+        return self._state is State.CLOSED
+
+    @property
+    def unsent(self) -> int:
+        """The number of bytes that wait for the socket."""
+        return self._transport.get_write_buffer_size()
+
+    def sweep(self, now_ms: int, idle_ms: int) -> None:
+        """Close a connection that has been idle for `idle_ms`, and release a buffer that has been empty for `LINGER_MS`."""
+        silent_ms = now_ms - self.last_ms
+        if self._state is State.CLOSED:
+            if silent_ms > LINGER_MS:
+                self.abort()
+        elif silent_ms > idle_ms and not self._answers.open:
+            self.close()
+        elif silent_ms > LINGER_MS and self._buffer.begin == self._buffer.end:
+            self._buffer.release()
+            if self._large:
+                self._count_buffer()
+
+    # turns
+
+    def continue_soon(self) -> None:
+        """Take a turn after the current callback, because a wait of this connection has ended."""
+        if not self._turn_due:
+            self._turn_due = True
+            self._listener.loop.call_soon(self._continue)
+
+    def answered(self) -> None:
+        """The node has answered a request."""
+        self._answers.collect()
+        if self._open_bytes:
+            self._count_open()
+        if self._unsynced and not self._answers.open:
+            self._unsynced = 0
+            self._count_unsent(self._unsent)
+        self.continue_soon()
+
+    def decided(self, record_bytes: int) -> None:
+        """The node has created an answer with so many bytes of records, which waits for a sync."""
+        if record_bytes and self._state is not State.CLOSED:
+            self._unsynced = record_bytes
+            self._count_unsent(self._unsent)
+        self.continue_soon()
+
+    def split(self, first: OpenRequest, rest: OpenRequest) -> None:
+        """The first requests of a run have their answers before the rest."""
+        if self._state is not State.CLOSED:
+            self._answers.open.insert(self._answers.open.index(rest), first)
+            self.answered()
+
+    def _continue(self) -> None:
+        """Take the turn that `continue_soon` has scheduled."""
+        self._turn_due = False
+        # The transport knows of a reset before `connection_lost` is called.
+        if self._state is State.CLOSED or self._transport.is_closing():
+            return
+        self.last_ms = self._listener.now().monotonic_ms
+        if self._buffer.begin < self._buffer.end:
+            self._take_turn()
+        else:
+            self._send()
+            self._read_on()
+        if self._ended:
+            self._close_if_served()
+
+    def _close_if_served(self) -> None:
+        """Close the connection of a peer that has closed its side, unless its last requests need more turns."""
+        if self._state is State.OPEN and not self._has_more_to_serve():
+            self.close()
+
+    def _has_more_to_serve(self) -> bool:
+        """Whether a turn is due, or a Produce request waits for a quota, for a queue or for earlier requests.
+
+        A producer with `acks=0` closes as soon as it has sent its last request, and asks for metadata on the same connection. Other
+        waits, such as that of a fetch, can last as long as the peer has asked for, so they keep no connection open.
+        """
+        if self._turn_due:
+            return True
+        buffer, waiting = self._buffer, self._answers.open
+        waits_long = waiting and waiting[-1].key not in {PRODUCE, METADATA} and not waiting[-1].decided
+        if waits_long or not self._has_unserved_produce():
+            return False
+        frame = buffer.data[buffer.begin + SIZE_BYTES : buffer.end]
+        key = int.from_bytes(frame[:2], "big")
+        return self._muted is not None or self._answers.hold_back(key) or self._waits_for_queue(key, frame)
+
+    def _take_turn(self) -> None:
+        """Serve requests, send answers, and decide whether to read more."""
+        self._turn_due = True  # events during this turn need no other turn
+        served = self._serve()
+        self._turn_due = False
+        self._send()
+        self._listener.driver.settle()
+        buffer = self._buffer
+        if self._state is not State.OPEN:
+            buffer.release()
+            return
+        buffer.settle()
+        if served and self._queues.receiving.full:
+            buffer.shrink()
+            self._queues.receiving.leave(self.peer.connection)
+        if buffer.large != self._large:
+            self._count_buffer()
+        if served >= TURN:
+            self.continue_soon()
+        if not self._reading or buffer.end - buffer.begin >= MOST_UNSERVED:
+            self._read_on()
+
+    def _read_on(self) -> None:
+        """Continue to read, unless `MOST_UNSERVED` bytes have to wait."""
+        data, begin, end = self._buffer.data, self._buffer.begin, self._buffer.end
+        reading = end - begin < MOST_UNSERVED or not (
+            self._turn_due or self._has_to_wait(data[begin + SIZE_BYTES : end])
+        )
+        if self._read_enough:
+            reading = False
+        elif (receiving := self._queues.receiving).full:
+            if reading and end - begin >= MOST_UNSERVED:
+                reading = not receiving.holds_back(self.peer.connection, self._read_again)
+            else:
+                receiving.leave(self.peer.connection)
+        if reading is not self._reading:
+            self._reading = reading
+            if reading:
+                self._transport.resume_reading()
+            else:
+                self._transport.pause_reading()
+
+    def _read_again(self) -> None:
+        """A turn counts as activity, so a connection that already reads gets none. Its peer may have stalled."""
+        if not self._reading:
+            self.continue_soon()
+
+    def _serve(self) -> int:
+        """Serve complete frames until one has to wait, and return their number."""
+        listener, answers, queues = self._listener, self._answers, self._queues
+        now, records = listener.now(), queues.records
+        self.last_ms = now.monotonic_ms
+        served = 0
+        try:
+            for frame in self._buffer.frames(self._frame_limit):
+                if served >= TURN or self._state is not State.OPEN:
+                    break
+                may_wait = answers.open or self.blocked_ms is not None or self._muted
+                may_lack_room = records.total or records.waiting or queues.answers.full or queues.requests.full
+                if (may_wait or may_lack_room) and self._has_to_wait(frame):
+                    break
+                served += self._request(now, frame)
+                if answers.size >= MOST_UNSENT:
+                    self._send()
+        except ProtocolError as error:
+            self.refuse(str(error))
+        return served
+
+    def _has_to_wait(self, frame: memoryview) -> bool:
+        """Whether the request in this frame has to wait. At the end of the wait the connection gets a turn."""
+        key = int.from_bytes(frame[:2], "big")
+        if self.blocked_ms is not None or self._muted is not None or self._answers.hold_back(key):
+            return True
+        records = self._queues.records
+        if key == PRODUCE and not (records.total or records.waiting or self._open_bytes):  # the usual pipelined request
+            return False
+        return self._waits_for_queue(key, frame)
+
+    def _waits_for_queue(self, key: int, frame: memoryview) -> bool:
+        """Whether a queue that this request would add to has no room. The connection gets a turn when it has."""
+        queues, place = self._queues, (self.peer.connection, self.continue_soon)
+        if key == PRODUCE:
+            return queues.records.holds_back(*place) or (self._open_bytes > 0 and queues.requests.holds_back(*place))
+        if key in FETCHES and queues.answers.holds_back(*place):
+            return True
+        return len(frame) >= LARGE_REQUEST and queues.requests.holds_back(*place)
+
+    def _request(self, now: Instant, frame: memoryview) -> int:
+        """Decode one frame and give it to the node, with the next ones if they are a run. Return the number of requests."""
+        limits = self._listener.client_limits
+        began = limits.clock() if limits and limits.has_quotas() else None
+        key, version, correlation_id, client_id, body = decode_request(frame)
+        self.last_key = key
+        kind = OpenRequest
+        if began is not None and limits and (wait_ms := limits.wait_ms(now, self.peer, client_id)):
+            kind = Throttled
+            self.mute(wait_ms)
+        if body is None:
+            version, body = 0, ApiVersionsRequest()
+            request: OpenRequest = UnknownVersion(self, key, version, correlation_id)
+        else:
+            request = kind(self, key, version, correlation_id)
+            if key == FETCH and self._queues.answers.crowded:
+                fetch = cast("FetchRequest", body)
+                fetch.max_bytes = min(fetch.max_bytes, SMALL_FETCH)
+        message = Request(key, version, client_id, body, request)
+        size, buffer = len(frame), self._buffer
+        message.size = size
+        if key == PRODUCE:
+            acks: int = body.acks  # type: ignore[attr-defined]  # a `cast` would be a call for each request
+            if acks != self._acks:
+                self._acks = acks
+                self._listener.acks_seen.add(acks)
+            if buffer.served < buffer.end and kind is OpenRequest:
+                size += self._gather(now, message)
+        self._answers.open.append(message.token)
+        driver = self._listener.driver
+        if driver.meter is None:
+            driver.receive(now, self.peer, message)
+        elif self._sample.skip and key == self._sample.key:
+            self._sample.skip -= 1
+            driver.receive(now, self.peer, message)
+        else:
+            driver.meter.receive(now, self.peer, message, size, self._sample)
+        if size >= LARGE_REQUEST and request.answer_bytes is None and not message.run:
+            request.size = _wide_answer_bytes(cast("ProduceRequest", body)) if key == PRODUCE else size
+            if request.size:
+                self._count_open()
+        if began is not None and limits:
+            limits.count_time(self.peer, client_id, began)
+        return len(message.run) or 1
+
+    def _gather(self, now: Instant, message: Request) -> int:
+        """Add the next requests in the buffer to a Produce request, as far as the node takes them at once. Return their size."""
+        run_length, buffer, most = self._listener.driver.run_length, self._buffer, self._run_limit
+        if run_length is None:
+            return 0
+        self._run_limit = min(2 * most, runs.MOST_BATCHES)
+        body, data = cast("ProduceRequest", message.body), buffer.data[buffer.begin : buffer.end]
+        first = message.version, message.token.correlation_id, message.client_id
+        run = runs.gather(*first, body, data, frame_limit=self._frame_limit, most=most)
+        if run is None:
+            return 0
+        message.run = run.counts
+        length = run_length(now, self.peer, message)
+        if length < len(run.counts):
+            run.keep(length)
+            self._run_limit = length + 1  # the others are decoded again, so this must not happen to many each time
+        if length == 1:
+            message.run = ()
+            return 0
+        message.token = OpenRun(self, message.version, run)
+        buffer.served = buffer.begin + run.ends[-1]
+        return run.ends[-1] - run.ends[0] - (length - 1) * SIZE_BYTES
+
+    # answers
+
+    def _send(self) -> None:
+        """Write the answers to the socket. Small answers are joined."""
+        answers = self._answers
+        if not answers.size:
+            return
+        ready = answers.ready
+        if answers.size <= JOINED:
+            self._write(ready[0] if len(ready) == 1 else b"".join(ready))
+        else:
+            self._write_all(ready)
+        ready.clear()
+        answers.size = 0
+
+    def _write(self, data: Buffer) -> None:
+        self._transport.write(data)
+
+    def _write_all(self, chunks: list[Buffer]) -> None:
+        """Write large answers. uvloop does it with one system call and no copy.
+
+        The `writelines` of asyncio joins all chunks in Python 3.11, and does not call `pause_writing` in some later versions.
+        """
+        if type(self._transport).__module__.startswith("uvloop"):
+            self._transport.writelines(chunks)
+        else:
+            for chunk in joined(chunks):
+                self._transport.write(chunk)
+
+    # queues
+
+    def _count_unsent(self, size: int) -> None:
+        """Count the bytes that wait for this socket."""
+        self._unsent = size
+        self._queues.answers.put(self.peer.connection, size + self._unsynced)
+
+    def _count_open(self) -> None:
+        self._open_bytes = sum(request.size for request in self._answers.open)
+        self._queues.requests.put(self.peer.connection, self._open_bytes)
+
+    def _count_buffer(self) -> None:
+        self._large = self._buffer.large
+        self._queues.receiving.put(self.peer.connection, self._large)
+
+    def _leave_queues(self) -> None:
+        """The connection has ended. The node forgets its fetches, but not its other requests."""
+        queues = self._queues
+        for queue in (queues.receiving, queues.records, queues.requests, queues.answers):
+            queue.leave(self.peer.connection)
+        self._buffer.release()
+        self._count_buffer()
+        self._unsynced = 0
+        self._count_unsent(0)
+        if self._open_bytes:
+            delay_ms = 0 if self._answers.open[-1].key in FETCHES else ORPHANED_MS
+            self._listener.loop.call_later(delay_ms / 1000, queues.requests.put, self.peer.connection, 0)
+
+
+def _wide_answer_bytes(body: ProduceRequest) -> int:
+    """What a Produce request counts until its answer. Its records are in the log or in their own queue, and a usual answer is small."""
+    batches = sum([len(topic.partition_data) for topic in body.topic_data])
+    return batches * BATCH_BYTES if batches > runs.MOST_BATCHES else 0
+
+
+def joined(chunks: Iterable[Buffer]) -> Iterator[Buffer]:
+    """Join consecutive small chunks, so that one call writes them. A result stays small enough for the cache of the processor."""
+    small: list[Buffer] = []
+    size = 0
+    for chunk in chunks:
+        if small and (len(chunk) > JOINED or size > JOINED):
+            yield b"".join(small)
+            small.clear()
+            size = 0
+        if len(chunk) > JOINED:
+            yield chunk
+        else:
+            small.append(chunk)
+            size += len(chunk)
+    if small:
+        yield b"".join(small)

@@ -1,0 +1,1 @@
+"""The worker's connections to any Kafka, its clients from aiokafka, and what it knows of the cluster."""

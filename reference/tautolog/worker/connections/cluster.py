@@ -1,0 +1,234 @@
+"""What a worker knows of its cluster: the brokers, and the ids and leaders of its topics.
+
+No request here creates a topic. An error in an answer is never read as a fact: a topic is missing only if a broker says exactly
+that, and an offset exists only without an error. A broker that is behind the others cannot bring back an old leader or an old topic.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import itertools
+import logging
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any, NamedTuple, TypeVar
+
+from aiokafka import TopicPartition
+from aiokafka.errors import KafkaError
+
+from tautolog.client.protocol import LIST_OFFSETS, METADATA, Api, name_of_code
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import ZERO_UUID, Message
+from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
+from tautolog.worker.connections.connection import Address, Connection
+from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, RefusedError, describe, topic_error
+
+log = logging.getLogger("tautolog.worker")
+
+RELIABLE_IDS = 12
+"""The first version of Metadata whose topic ids are used. Stores have the names of the topics of older brokers."""
+ASK_SECONDS = 10.0
+"""The longest wait for an answer without records. Another broker may have it sooner."""
+WARN_SECONDS = 60.0
+
+Item = TypeVar("Item")
+
+
+class Leader(NamedTuple):
+    """The leader of a partition. Each number is -1 if it is unknown."""
+
+    node: int = -1
+    epoch: int = -1
+
+
+class Topic(NamedTuple):
+    """A topic that exists. `id` is its id as Kafka's tools print it. If the broker has no ids, it is the name, and `uuid` is zero."""
+
+    id: str
+    uuid: bytes
+    leaders: dict[int, Leader]
+
+
+class Cluster:
+    """The connections of a worker, and the answers about the topics `names`.
+
+    Attributes:
+        id: The id of the cluster.
+        topics: The topics that exist.
+        missing: The topics that do not exist.
+        errors: The error for each topic that the last answer did not describe. Such a topic stays where it was.
+        stale: Set by a caller that wants a `refresh` soon.
+
+    """
+
+    def __init__(self, bootstrap: str, settings: Mapping[str, Any], names: Iterable[str]) -> None:
+        self.settings = settings
+        self.id = ""
+        self.topics: dict[str, Topic] = {}
+        self.missing: set[str] = set()
+        self.errors: dict[str, int] = {}
+        self.stale = asyncio.Event()
+        self.brokers: dict[int, Address] = {}
+        self._names = list(names)
+        parts = (address.strip().rpartition(":") for address in bootstrap.split(","))
+        self._bootstrap = [Address(host.strip("[]"), int(port)) for host, _, port in parts]
+        self._answering: list[Address] = []
+        self._deleted: set[bytes] = set()
+        self._connections: dict[tuple[Address, int], Connection] = {}
+        self._occupied: set[tuple[Address, int]] = set()  # by a request that waits at the broker
+        self._warned: dict[str, float] = {}
+
+    def close(self) -> None:
+        """Close all connections."""
+        for connection in self._connections.values():
+            connection.close()
+
+    def leader(self, partition: TopicPartition) -> Leader:
+        """The leader of a partition."""
+        topic = self.topics.get(partition.topic)
+        return topic.leaders.get(partition.partition, Leader()) if topic else Leader()
+
+    async def ask(self, node: int, api: Api, request: Message, wait_seconds: float | None = None) -> tuple[int, Any]:
+        """Return the version and the answer. A request that waits at the broker has its own connection, and delays no other."""
+        try:
+            if node not in self.brokers:
+                raise NoAnswerError("a partition has no leader" if node < 0 else f"the broker {node} is not known")
+            return await self._ask(self.brokers[node], api, request, wait_seconds)
+        except KafkaError:
+            self.stale.set()
+            raise
+
+    async def refresh(self, node: int | None = None) -> None:
+        """Ask this broker about the topics, or the first one that answers."""
+        request = MetadataRequest([MetadataRequestTopic(name=name) for name in self._names], False)  # noqa: FBT003  # creates none
+        if node is not None:
+            if node not in self.brokers:
+                await self.refresh()
+            self._learn(*await self.ask(node, METADATA, request))
+            return
+        errors = []
+        for address in dict.fromkeys([*self._answering, *self.brokers.values(), *self._bootstrap]):
+            try:
+                self._learn(*await self._ask(address, METADATA, request))
+            except KafkaError as error:
+                errors.append(error)
+            else:
+                self._answering = [address]
+                return
+        raise next((error for error in errors if isinstance(error, RefusedError)), errors[-1])
+
+    def ask_another_broker_next(self) -> None:
+        """A broker that is cut off from the controller still answers, with old facts. Let the next `refresh` ask the one after it."""
+        addresses = [address for _, address in sorted(self.brokers.items())]
+        if self._answering and self._answering[0] in addresses:
+            self._answering = [addresses[(addresses.index(self._answering[0]) + 1) % len(addresses)]]
+        else:
+            self._answering = []
+
+    async def offsets(
+        self, partitions: Collection[TopicPartition], which: int, *, committed: bool = False
+    ) -> dict[TopicPartition, int]:
+        """The `EARLIEST` or `LATEST` offsets. A partition whose leader does not give one is absent: ask again later."""
+        by_leader: dict[int, list[TopicPartition]] = {}
+        for partition in partitions:
+            by_leader.setdefault(self.leader(partition).node, []).append(partition)
+        answers = await asyncio.gather(*(self._offsets(node, its, which, committed) for node, its in by_leader.items()))
+        return {partition: offset for answer in answers for partition, offset in answer.items()}
+
+    def report(self, error: BaseException) -> None:
+        """Log an error that the worker waits out. A refusal needs an operator, and anything else usually passes."""
+        if isinstance(error, RefusedError):
+            self.warn(f"{error}; the worker keeps trying")
+        else:
+            log.info("waiting for Kafka: %s", describe(error))
+
+    def warn(self, text: str) -> None:
+        """Log a problem that lasts, once a minute."""
+        now = asyncio.get_running_loop().time()
+        self._warned = {old: at for old, at in self._warned.items() if now - at < WARN_SECONDS}
+        if text not in self._warned:
+            self._warned[text] = now
+            log.warning("%s", text)
+
+    async def _ask(self, address: Address, api: Api, request: Message, wait: float | None = None) -> tuple[int, Any]:
+        key = address, next(n for n in itertools.count(1) if (address, n) not in self._occupied) if wait else 0
+        if key not in self._connections:
+            self._connections[key] = Connection(address, self.settings)
+        seconds = self.settings["request_timeout_ms"] / 1000
+        if wait:
+            self._occupied.add(key)
+        try:
+            return await self._connections[key].ask(
+                api, request, min(seconds, ASK_SECONDS) if wait is None else seconds + wait
+            )
+        finally:
+            self._occupied.discard(key)
+
+    async def _offsets(
+        self,
+        node: int,
+        partitions: list[TopicPartition],
+        which: int,
+        committed: bool,  # noqa: FBT001  # one caller
+    ) -> dict[TopicPartition, int]:
+        asked = by_topic(
+            (one, ListOffsetsPartition(one.partition, self.leader(one).epoch, which)) for one in partitions
+        )
+        request = ListOffsetsRequest(-1, int(committed), [ListOffsetsTopic(*topic) for topic in asked.items()])
+        try:
+            _, answer = await self.ask(node, LIST_OFFSETS, request)
+        except KafkaError as error:
+            self.report(error)
+            return {}
+        found = {}
+        for topic in answer.topics:
+            for partition in topic.partitions:
+                if partition.error_code:
+                    self.report(topic_error(partition.error_code, topic.name))
+                    self.stale.set()
+                elif partition.offset >= 0:
+                    found[TopicPartition(topic.name, partition.partition_index)] = partition.offset
+        return {topic_partition: found[topic_partition] for topic_partition in partitions if topic_partition in found}
+
+    def _learn(self, version: int, answer: Any) -> None:
+        if not answer.brokers:
+            raise AnswerError("the broker knows no broker yet")
+        self.id = answer.cluster_id or ""
+        self.brokers = {broker.node_id: Address(broker.host, broker.port) for broker in answer.brokers}
+        described = {topic.name: topic for topic in answer.topics}
+        self.errors = {}
+        for name in self._names:
+            code = described[name].error_code if name in described else ErrorCode.UNKNOWN_SERVER_ERROR
+            if code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                self.topics.pop(name, None)
+                self.missing.add(name)
+            elif code:
+                log.info("the broker answers %s for topic %s", name_of_code(code), name)
+                self.errors[name] = code
+            else:
+                self._learn_topic(
+                    name, described[name], described[name].topic_id if version >= RELIABLE_IDS else ZERO_UUID
+                )
+
+    def _learn_topic(self, name: str, topic: MetadataResponseTopic, uuid: bytes) -> None:
+        if uuid in self._deleted:
+            return
+        leaders = {one.partition_index: Leader(one.leader_id, one.leader_epoch) for one in topic.partitions}
+        old = self.topics.get(name)
+        if old and ZERO_UUID not in {old.uuid, uuid}:  # without ids, a lower epoch may belong to a new topic
+            if old.uuid == uuid:
+                leaders |= {n: one for n, one in old.leaders.items() if one.epoch > leaders.get(n, Leader()).epoch}
+            else:
+                self._deleted.add(old.uuid)
+        printed = name if uuid == ZERO_UUID else base64.urlsafe_b64encode(uuid).decode().rstrip("=")
+        self.topics[name] = Topic(printed, uuid, leaders)
+        self.missing.discard(name)
+
+
+def by_topic(items: Iterable[tuple[TopicPartition, Item]]) -> dict[str, list[Item]]:
+    """Group the parts of a request by their topic, in the order of the first part of each."""
+    found: dict[str, list[Item]] = {}
+    for partition, item in items:
+        found.setdefault(partition.topic, []).append(item)
+    return found

@@ -1,0 +1,138 @@
+"""A connection of the worker to one broker of any Kafka, with the user's settings for TLS and SASL.
+
+It carries one request at a time, and opens itself when it is needed. A request that fails or is cancelled closes it, so an answer
+never reaches another request. Each failure is a `KafkaError` whose text names the broker and the reason.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from tautolog.client.protocol import Api, Session, name_of_code
+from tautolog.protocol.errors import ProtocolError
+from tautolog.protocol.frames import SIZE_BYTES
+from tautolog.protocol.messages._base import Message
+from tautolog.worker.connections.logins import log_in
+from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, RefusedError
+
+BUFFER_BYTES = 2**20
+LONGEST_THROTTLE_SECONDS = 300.0
+
+
+class Address(NamedTuple):
+    """Where a server listens."""
+
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+class UnsupportedError(AnswerError):
+    """The broker has none of these versions of a request."""
+
+
+class Connection:
+    """Sends requests to the broker at `address`. `settings` has the names of aiokafka."""
+
+    def __init__(self, address: Address, settings: Mapping[str, Any]) -> None:
+        self._address = address
+        self._settings = settings
+        self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+        self._session = Session(settings["client_id"])
+        self._lock = asyncio.Lock()
+        self._used = 0.0
+        self._throttled_until = 0.0
+
+    async def ask(self, api: Api, request: Message, seconds: float) -> tuple[int, Any]:
+        """Send a request in the highest version that both sides have. Return the version and the answer."""
+        while True:
+            # A broker that throttles reads no request for this time (KIP-219). The wait is no failure, so the timeout follows it.
+            until = self._throttled_until
+            if (wait := until - asyncio.get_running_loop().time()) > 0:
+                await asyncio.sleep(wait)
+            try:
+                async with asyncio.timeout(seconds), self._lock:
+                    if (
+                        self._throttled_until == until
+                    ):  # or else the answer to the request before this one was throttled
+                        return await self._ask(api, request)
+            except (OSError, EOFError, ProtocolError) as error:
+                raise self._explain(error) from error
+
+    async def _ask(self, api: Api, request: Message) -> tuple[int, Any]:
+        try:
+            if not self._is_usable():
+                await self._open()
+            if (version := self._session.version(api)) is not None:
+                return version, await self._exchange(api.key, version, request)
+        except BaseException:
+            self.close()
+            raise
+        raise UnsupportedError(f"the broker at {self._address} has no {api.name} request of version {api.lowest}")
+
+    def close(self) -> None:
+        """Close the connection at once. The next request opens it again."""
+        if self._streams:
+            self._streams[1].transport.abort()
+            self._streams = None
+
+    def _is_usable(self) -> bool:
+        if self._streams is None or self._streams[0].at_eof() or self._streams[1].is_closing():
+            return False
+        idle_ms = self._settings["connections_max_idle_ms"]
+        return idle_ms is None or asyncio.get_running_loop().time() - self._used < idle_ms / 1000
+
+    async def _open(self) -> None:
+        self.close()
+        self._session = Session(self._settings["client_id"])
+        protocol = self._settings["security_protocol"]
+        tls = self._settings["ssl_context"] if protocol.endswith("SSL") else None
+        self._streams = await asyncio.open_connection(*self._address, ssl=tls, limit=BUFFER_BYTES)
+        answer = await self._exchange(*Session.first_request())
+        if answer.error_code:
+            raise AnswerError(f"the broker at {self._address} answers {name_of_code(answer.error_code)} to ApiVersions")
+        self._session.learn(answer)
+        if protocol.startswith("SASL"):
+            await log_in(self._settings, self._address.host, f"the broker at {self._address}", self._exchange)
+
+    async def _exchange(self, key: int, version: int, request: Message) -> Any:
+        assert self._streams is not None
+        reader, writer = self._streams
+        writer.write(self._session.request(key, version, request))
+        size = self._session.answer_size(await reader.readexactly(SIZE_BYTES))
+        answer = self._session.answer(await reader.readexactly(size))
+        self._used = asyncio.get_running_loop().time()
+        if (throttle_ms := getattr(answer, "throttle_time_ms", 0)) > 0:
+            self._throttled_until = self._used + min(throttle_ms / 1000, LONGEST_THROTTLE_SECONDS)
+        return answer
+
+    def _explain(self, error: Exception) -> AnswerError:
+        broker, protocol = f"the broker at {self._address}", self._settings["security_protocol"]
+        if isinstance(error, ssl.SSLCertVerificationError):
+            return RefusedError(f"the certificate of {broker} is not trusted: {error.verify_message}")
+        if isinstance(error, ssl.SSLError):
+            reason = getattr(error, "reason", None) or str(error)
+            if "ALERT" in reason and any(word in reason for word in ("CERTIFICATE", "UNKNOWN_CA")):
+                return RefusedError(f"{broker} refuses the certificate of this worker, or needs one: {reason}")
+            return NoAnswerError(f"TLS with {broker} has failed: {reason}")
+        if isinstance(error, TimeoutError):
+            return NoAnswerError(f"{broker} does not answer in time")
+        if isinstance(error, ProtocolError):
+            hint = "" if self._session.answers or protocol.endswith("SSL") else "; it may need TLS"
+            return NoAnswerError(f"the answer of {broker} is not Kafka's protocol: {error}{hint}")
+        if not isinstance(error, EOFError | ConnectionResetError | BrokenPipeError):
+            return NoAnswerError(f"{broker} cannot be reached: {error}")
+        # Brokers give no reason when they close a connection that lacks TLS or a login. The moment tells it.
+        hint = ""
+        if not self._session.answers:
+            hint = (
+                "; it may have no TLS, or refuse the certificate" if protocol.endswith("SSL") else "; it may need TLS"
+            )
+        elif self._session.answers == 1 and not protocol.startswith("SASL"):
+            hint = "; it may need a login"
+        return NoAnswerError(f"{broker} has closed the connection{hint}")

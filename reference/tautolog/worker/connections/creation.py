@@ -1,0 +1,88 @@
+"""Creates the topics that a worker needs, also on a managed cluster, which has policies and quotas.
+
+| the cluster | `provide` |
+|---|---|
+| refuses a config that the worker can do without | creates the topic without it, and warns |
+| refuses a name that collides with another topic's | creates the topic with its `other_name`, if it has one |
+| refuses a topic | tries the others, and then names all that an administrator must create |
+| throttles | raises `ThrottledError`, after which the caller waits and begins again |
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Mapping
+from itertools import combinations
+from typing import NamedTuple
+
+from aiokafka.errors import (
+    InvalidConfigurationError,
+    InvalidReplicationFactorError,
+    InvalidTopicError,
+    KafkaError,
+    PolicyViolationError,
+)
+
+from tautolog.worker.connections.kafka import Admin
+from tautolog.worker.connections.refusals import DENIED, ThrottledError
+from tautolog.worker.errors import UsageError
+
+log = logging.getLogger("tautolog.worker")
+
+
+class Wanted(NamedTuple):
+    """A missing topic. `kind` is its name in errors. It must have the `needed` configs, and should have the `wished` ones."""
+
+    kind: str
+    name: str
+    partitions: int
+    needed: Mapping[str, str]
+    wished: Mapping[str, str]
+    other_name: str | None = None
+
+    def __str__(self) -> str:
+        configs = "".join(f", {name}={value}" for name, value in self.needed.items())
+        return f"{self.name} ({self.partitions} partition{'s' * (self.partitions != 1)}{configs})"
+
+
+async def provide(admin: Admin, topics: Iterable[Wanted]) -> dict[str, str]:
+    """Create the topics, and return the name that each has got. Raises `KafkaError` if a later attempt may succeed, else `UsageError`."""
+    created = {}
+    refused: list[tuple[Wanted, KafkaError]] = []
+    for topic in topics:
+        try:
+            created[topic.name] = await _create(admin, topic)
+        except KafkaError as error:
+            # A broker may be restarting.
+            if error.retriable or isinstance(error, InvalidReplicationFactorError | ThrottledError):
+                raise
+            refused.append((topic, error))
+    if refused:
+        first, cause = refused[0]
+        denied = isinstance(cause, DENIED)
+        why = f"permission denied ({cause.message})" if denied else str(cause)
+        advice = f"{'allow the worker Create, or ' * denied}let an administrator create"
+        names = ", ".join(str(topic) for topic, _ in refused)
+        raise UsageError(f"the {first.kind} {first.name} cannot be created: {why}: {advice} {names}") from cause
+    return created
+
+
+async def _create(admin: Admin, topic: Wanted) -> str:
+    """Leave out as few configs as possible. A policy names the one that it refuses only in a text for people."""
+    refusals = []
+    for count in range(len(topic.wished) + 1):
+        for without in combinations(topic.wished, count):
+            configs = {name: value for name, value in topic.wished.items() if name not in without}
+            try:
+                await admin.create_topic(topic.name, topic.partitions, {**topic.needed, **configs})
+            except (PolicyViolationError, InvalidConfigurationError) as error:
+                refusals.append(error)
+                continue
+            except InvalidTopicError:
+                if topic.other_name is None:
+                    raise
+                return await _create(admin, topic._replace(name=topic.other_name, other_name=None))
+            if without:
+                log.warning("topic %s has the cluster's %s: %s", topic.name, " and ".join(without), refusals[0])
+            return topic.name
+    raise refusals[-1]

@@ -1,0 +1,170 @@
+"""The clients of a worker that come from aiokafka: a consumer for the group and its commits, producers, and an admin client.
+
+The consumer fetches nothing: `reading.py` does that (docs/decisions/0012). Only public interfaces of aiokafka are used.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, Self
+
+from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
+from aiokafka.abc import AbstractTokenProvider
+from aiokafka.admin import AIOKafkaAdminClient, NewTopic
+from aiokafka.errors import KafkaConnectionError, KafkaError, NoError, TopicAlreadyExistsError, for_code
+from aiokafka.structs import OffsetAndMetadata
+
+from tautolog.protocol.errors import ErrorCode
+from tautolog.worker.connections.refusals import AnswerError, ThrottledError
+from tautolog.worker.errors import UsageError
+from tautolog.worker.message import NULL
+
+NEVER_MS = 2**31 - 1
+UNLIMITED = {"connections_max_idle_ms", "max_poll_records", "metadata_max_age_ms"}
+"""No broker sees these settings, so programs give any large number for "never"."""
+ALL_TOPICS_MS = 300_000
+"""The consumer asks for the metadata of all topics, which is much on a large cluster. The worker tells it when to ask earlier."""
+LEAVE_SECONDS = 5.0
+MAX_REQUEST_BYTES = 2**30
+"""This is larger than any record, so that only the broker limits the size of a dead letter."""
+
+
+@contextmanager
+def refused_settings() -> Iterator[None]:
+    """Convert the errors with which aiokafka refuses a setting."""
+    try:
+        yield
+    except (ValueError, RuntimeError) as error:  # the second one if the library of a codec is missing
+        raise UsageError(f"aiokafka refuses a setting of this worker: {error}") from error
+
+
+def consumer(bootstrap: str, group: str, settings: Mapping[str, Any]) -> AIOKafkaConsumer:
+    """Create the consumer of a worker. It stays in the group even if the handlers are slow."""
+    own = {
+        "bootstrap_servers": bootstrap,
+        "group_id": group,
+        "enable_auto_commit": False,
+        "exclude_internal_topics": False,
+        "max_poll_interval_ms": NEVER_MS,
+        "metadata_max_age_ms": ALL_TOPICS_MS,
+        "consumer_timeout_ms": ALL_TOPICS_MS,
+    }
+    with refused_settings():
+        return AIOKafkaConsumer(**_accepted(AIOKafkaConsumer, settings) | own)
+
+
+def producer(bootstrap: str, more: Mapping[str, Any], transactional_id: str | None = None) -> AIOKafkaProducer:
+    """Create a producer. It is idempotent, and waits for all in-sync replicas."""
+    settings = _accepted(AIOKafkaProducer, more)
+    settings |= {"acks": "all", "enable_idempotence": True, "max_request_size": MAX_REQUEST_BYTES}
+    settings["value_serializer"] = lambda value: None if value is NULL else value
+    with refused_settings():
+        return AIOKafkaProducer(bootstrap_servers=bootstrap, transactional_id=transactional_id, **settings)
+
+
+async def started(new: AIOKafkaProducer) -> AIOKafkaProducer:
+    """Start a producer, and close it if that fails."""
+    try:
+        await new.start()
+    except BaseException:
+        await close(new.stop)
+        raise
+    return new
+
+
+async def close(stop: Callable[[], Awaitable[None]]) -> None:
+    """Close a client. If its broker does not answer, it closes in the background when its requests time out."""
+    await asyncio.wait([asyncio.ensure_future(stop())], timeout=LEAVE_SECONDS)
+
+
+class Admin(AIOKafkaAdminClient):  # type: ignore[misc]  # aiokafka has no types
+    """aiokafka's admin client, with methods that raise the errors of their answers."""
+
+    def __init__(self, bootstrap: str, more: Mapping[str, Any]) -> None:
+        self._throttled_until = 0.0
+        with refused_settings():
+            super().__init__(bootstrap_servers=bootstrap, **_accepted(AIOKafkaAdminClient, more))
+
+    async def __aenter__(self) -> Self:
+        try:
+            await self.start()
+        except BaseException:
+            await self.close()
+            raise
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def committed(
+        self, group: str, partitions: Collection[TopicPartition]
+    ) -> dict[TopicPartition, OffsetAndMetadata]:
+        """The committed offsets with their metadata. Partitions without a committed offset are absent.
+
+        A coordinator that is still loading answers with an error and no partitions, and aiokafka drops that error. So only the
+        offset -1 means "no offset".
+        """
+        if not partitions:
+            return {}
+        try:
+            found = await self.list_consumer_group_offsets(group, partitions=list(partitions))
+        except NoError:  # aiokafka's way to report the error of one partition
+            found = {}
+        if any(partition not in found for partition in partitions):
+            raise AnswerError(f"the coordinator of the group {group} answers with an error instead of its offsets")
+        return {partition: offset for partition, offset in found.items() if offset.offset >= 0}
+
+    async def create_topic(self, name: str, partitions: int, configs: Mapping[str, str] | None = None) -> None:
+        """Create a topic with the cluster's default replication factor, if it does not exist."""
+        if self._throttled_seconds:  # the broker reads no request from this client until then
+            raise ThrottledError(name, self._throttled_seconds)
+        answer = await self.create_topics(
+            [NewTopic(name, partitions, -1, replica_assignments={}, topic_configs=dict(configs or {}))]
+        )
+        self._throttled_until = asyncio.get_running_loop().time() + getattr(answer, "throttle_time_ms", 0) / 1000
+        for _, code, *text in answer.topic_errors:
+            if code == ErrorCode.THROTTLING_QUOTA_EXCEEDED:  # aiokafka does not know it
+                raise ThrottledError(name, self._throttled_seconds)
+            error = for_code(code)
+            if code and error is not TopicAlreadyExistsError:
+                raise error(*text) if issubclass(error, KafkaError) else KafkaError(error.__name__)
+
+    @property
+    def _throttled_seconds(self) -> float:
+        return max(0.0, self._throttled_until - asyncio.get_running_loop().time())
+
+
+class _Tokens(AbstractTokenProvider):  # type: ignore[misc]  # aiokafka has no types
+    """aiokafka's form of a function that returns a token for OAUTHBEARER."""
+
+    def __init__(self, function: Callable[[], Any]) -> None:
+        self._function = function
+
+    async def token(self) -> str:
+        try:
+            found = await asyncio.to_thread(self._function)
+            found = await found if inspect.isawaitable(found) else found
+            return str(found[0] if isinstance(found, tuple) else found)  # the signer of MSK adds the expiry
+        except Exception as error:  # aiokafka tries again only after this kind
+            raise KafkaConnectionError(f"the token function has failed: {error!r}") from error
+
+
+def usable(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """The settings of a user in the form that the clients take."""
+    found = dict(settings)
+    provider = found.get("sasl_oauth_token_provider")
+    if callable(provider) and not hasattr(provider, "token"):
+        found["sasl_oauth_token_provider"] = _Tokens(provider)
+    for name in UNLIMITED & found.keys():
+        if isinstance(found[name], int | float):
+            found[name] = min(found[name], NEVER_MS)
+    return found
+
+
+def _accepted(client: type, settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings that this client supports. These are the settings for the connection."""
+    known = inspect.signature(client).parameters
+    return {name: value for name, value in usable(settings).items() if name in known}

@@ -1,0 +1,72 @@
+"""Logs the worker's own connections in, with each SASL mechanism that aiokafka has and with its settings."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any
+
+from tautolog.client.protocol import name_of_code
+from tautolog.protocol import sasl
+from tautolog.protocol.messages._base import Message
+from tautolog.worker.connections.refusals import NoAnswerError, RefusedError
+
+Ask = Callable[[int, int, Message], Awaitable[Any]]
+"""Sends the request with this key, version and body, and returns its answer."""
+NO_SECURITY_LAYER = 1
+"""RFC 4752: after the login, GSSAPI neither signs nor encrypts."""
+
+
+async def log_in(settings: Mapping[str, Any], host: str, broker: str, ask: Ask) -> None:
+    """Log in at the broker on `host`, which the errors call `broker`. Raises `RefusedError` and `NoAnswerError`."""
+    mechanism = settings["sasl_mechanism"]
+    requests = sasl.login(mechanism, settings["sasl_plain_username"], await _exchange(settings, host))
+
+    def step(answer: Any) -> tuple[int, int, Message] | None:
+        try:
+            return requests.send(answer)
+        except StopIteration:
+            return None
+        except sasl.MechanismError as error:
+            raise RefusedError(f"{broker} refuses a login with {mechanism}; its mechanisms: {error.offered}") from None
+        except sasl.CredentialsError as error:
+            why = error.answer.error_message or name_of_code(error.answer.error_code)
+            raise RefusedError(
+                f"{broker} refuses the login with {mechanism}: it does not accept {error.what} ({why})"
+            ) from None
+        except Exception as error:  # `LoginError`, or one of the many errors of gssapi
+            raise RefusedError(f"the login has failed: {error}") from error
+
+    # The steps run in a thread, because they hash a password or wait for the server of Kerberos.
+    answer = None
+    while (request := await asyncio.to_thread(step, answer)) is not None:
+        answer = await ask(*request)
+
+
+async def _exchange(settings: Mapping[str, Any], host: str) -> sasl.Exchange:
+    mechanism = settings["sasl_mechanism"]
+    if mechanism == "GSSAPI":
+        return _kerberos(f"{settings['sasl_kerberos_service_name']}@{settings['sasl_kerberos_domain_name'] or host}")
+    if mechanism != "OAUTHBEARER":
+        user, password = settings["sasl_plain_username"], settings["sasl_plain_password"]
+        return sasl.with_password(mechanism, user, password, secrets.token_hex(16))
+    provider = settings["sasl_oauth_token_provider"]
+    try:
+        token = await provider.token()
+        extensions = provider.extensions() if callable(getattr(provider, "extensions", None)) else {}
+    except Exception as error:  # the provider is code of the user, and its server may answer later
+        raise NoAnswerError(f"there is no token for the login: {error}") from error
+    return sasl.with_token(token, extensions)
+
+
+def _kerberos(service: str) -> sasl.Exchange:
+    import gssapi  # noqa: PLC0415  # only users of Kerberos install it
+
+    name = gssapi.Name(service, name_type=gssapi.NameType.hostbased_service).canonicalize(gssapi.MechType.kerberos)
+    context = gssapi.SecurityContext(name=name, usage="initiate")
+    answer = None
+    while not context.complete:
+        answer = yield context.step(answer) or b""
+    offer = context.unwrap(answer).message
+    yield context.wrap(bytes([offer[0] & NO_SECURITY_LAYER]) + offer[1:], encrypt=False).message

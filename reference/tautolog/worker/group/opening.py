@@ -1,0 +1,265 @@
+"""Prepares an assigned partition before its first message is read.
+
+If the guarantee needs a lease, the worker takes it first. Then no other worker can finish messages, and this one loads the finished
+offsets from the store. Kafka's committed offset decides where it continues (`store/resume.py`). If there is none, the first
+position is committed before anything is read. Otherwise the next start would look for the end of the partition again.
+
+A commit names its topic, and not the topic's id. The commit of a worker that has stalled can so reach a new topic with the same
+name. So each commit has the id in its metadata, and one with another id counts as no offset.
+
+With the guarantee "inbox", the store has the id instead. A worker of an earlier release takes any other metadata than `MARK` for the
+reset of an operator, so it would repeat effects during a rolling upgrade. All workers of such a group share one store anyway.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+from aiokafka import AIOKafkaConsumer, TopicPartition
+from aiokafka.structs import OffsetAndMetadata
+
+from tautolog.client.protocol import EARLIEST, LATEST
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.worker.connections.cluster import Cluster, Topic
+from tautolog.worker.connections.kafka import Admin
+from tautolog.worker.errors import WorkerError
+from tautolog.worker.group.assigned import Assigned
+from tautolog.worker.group.leases import Leases
+from tautolog.worker.options import Guarantee
+from tautolog.worker.sending.transactions import Transactions
+from tautolog.worker.store import Known, Partition, Progress
+from tautolog.worker.store.resume import MARK, Start, start
+from tautolog.worker.store.retrying import RetryingStore
+from tautolog.worker.subscription import Subscription
+
+log = logging.getLogger("tautolog.worker")
+
+
+class Opened(NamedTuple):
+    """A partition that can be read, the id of its topic, and its state in the store."""
+
+    partition: Assigned
+    uuid: bytes
+    known: Known
+
+
+class Opener:
+    """Opens partitions for one worker. `leases` and `transactions` are None if the guarantee does not need them.
+
+    Attributes:
+        truncated: For partitions whose log has lost its end: the offset from which on their messages are other ones.
+        leased: The partitions whose lease another worker held at the last `open`.
+
+    """
+
+    def __init__(
+        self,
+        group: str,
+        guarantee: Guarantee,
+        subscriptions: Mapping[str, Subscription],
+        cluster: Cluster,
+        admin: Admin,
+        consumer: AIOKafkaConsumer,
+        store: RetryingStore,
+        leases: Leases | None,
+        transactions: Transactions | None,
+    ) -> None:
+        self.truncated: dict[Partition, int] = {}
+        self.leased: set[TopicPartition] = set()
+        self._group = group
+        self._guarantee = guarantee
+        self._subscriptions = subscriptions
+        self._cluster = cluster
+        self._admin = admin
+        self._consumer = consumer
+        self._store = store
+        self._leases = leases
+        self._transactions = transactions
+        self._reset = cluster.settings["auto_offset_reset"]
+
+    async def refresh(self) -> None:
+        """Get metadata from the coordinator of the group."""
+        await self._cluster.refresh(await self._admin.find_coordinator(self._group))
+
+    async def note_partitions(self) -> None:
+        """Record which partitions exist when the group first runs. Only their old messages are skipped with "latest".
+
+        All messages of a later partition, or of a later topic, were written for a group that was running. The store has the names
+        that were seen as partitions with one finished offset, and each topic with one finished offset for each of its partitions.
+        """
+        if self._reset != "latest":
+            return
+        cluster = self._cluster
+        names = {name: Partition(f"seen:{cluster.id}:{name}", 0) for name in (*cluster.topics, *cluster.missing)}
+        known = await self._store.load(list(names.values()))
+        progress = Progress()
+        for name, seen in names.items():
+            if not known[seen].finished:
+                progress.finished[seen] = [range(1)]
+                if topic := cluster.topics.get(name):
+                    progress.finished[self._first(name)] = [range(len(topic.leaders))]
+        if progress.finished:
+            await self._store.save(progress, {})
+
+    async def open(self, partitions: Collection[TopicPartition]) -> list[Opened]:
+        """Open the partitions whose leases are free and whose position is known, and return them. Raises `KafkaError`."""
+        await self.refresh()
+        topics = dict(self._cluster.topics)
+        partitions = [topic_partition for topic_partition in partitions if topic_partition.topic in topics]
+        if self._transactions:
+            await self._transactions.open(partitions)
+        committed = await self._admin.committed(self._group, partitions)
+        logs = {
+            topic_partition: Partition(topics[topic_partition.topic].id, topic_partition.partition)
+            for topic_partition in partitions
+        }
+        held: dict[str, int] = {}
+        if self._leases:
+            held = await self._leases.take(list(map(str, logs.values())), force=self._guarantee == "inbox")
+            self.leased = {topic_partition for topic_partition in partitions if str(logs[topic_partition]) not in held}
+            logs = {topic_partition: one for topic_partition, one in logs.items() if topic_partition not in self.leased}
+        known = await self._store.load(list(logs.values()))
+        marks = {name: self._mark(topic) for name, topic in topics.items()}
+        outdated = {
+            topic_partition
+            for topic_partition, offset in committed.items()
+            if _is_outdated(offset.metadata, marks[topic_partition.topic])
+        }
+        notes, replaced = await self._replaced(logs, known)
+        outdated |= {
+            topic_partition
+            for topic_partition in replaced
+            if topic_partition in committed and _is_of_worker(committed[topic_partition].metadata)
+        }
+        committed = {
+            topic_partition: offset for topic_partition, offset in committed.items() if topic_partition not in outdated
+        }
+        offsets, changed = {}, set()
+        for topic_partition, one in logs.items():
+            begin = await self._resume(topic_partition, one, committed.get(topic_partition), known)
+            offsets[topic_partition] = begin.offset
+            if begin.forget or topic_partition not in committed:
+                changed.add(topic_partition)
+        offsets |= await self._first_offsets(
+            [topic_partition for topic_partition in logs if offsets[topic_partition] is None], outdated
+        )
+        starts = {topic_partition: offset for topic_partition, offset in offsets.items() if offset is not None}
+        if commits := {one: OffsetAndMetadata(starts[one], marks[one.topic]) for one in starts if one in changed}:
+            await self._consumer.commit(commits)
+        if noted := {note: [range(1)] for topic_partition in starts for note in notes.get(topic_partition, ())}:
+            await self._store.save(Progress(finished=noted), {})  # only now, because the old commit is replaced
+        opened = []
+        for topic_partition, offset in starts.items():
+            one, subscription = logs[topic_partition], self._subscriptions[topic_partition.topic]
+            self.truncated.pop(one, None)
+            lease = {name: token for name, token in held.items() if name == str(one)}
+            partition = Assigned(
+                topic_partition, one, subscription, offset, known[one], lease, marks[topic_partition.topic]
+            )
+            opened.append(Opened(partition, topics[topic_partition.topic].uuid, known[one]))
+        return opened
+
+    async def _replaced(
+        self, logs: Mapping[TopicPartition, Partition], known: Mapping[Partition, Known]
+    ) -> tuple[dict[TopicPartition, list[Partition]], set[TopicPartition]]:
+        """With "inbox": find the partitions that the group has opened before, but only in an earlier topic with this name.
+
+        The store has two notes for each opened partition, one with the name and one with the id. Return the missing notes, too.
+        """
+        if self._guarantee != "inbox":
+            return {}, set()
+        prefix = f"opened:{self._cluster.id}"
+        notes = {
+            partition: [
+                Partition(f"{prefix}:{kind}", partition.partition) for kind in (partition.topic, f"id:{one.topic_id}")
+            ]
+            for partition, one in logs.items()
+        }
+        stored = await self._store.load([note for pair in notes.values() for note in pair])
+        new = {partition: pair for partition, pair in notes.items() if not stored[pair[1]].finished}
+        return new, {
+            partition for partition in new if stored[new[partition][0]].finished and not known[logs[partition]].finished
+        }
+
+    async def _resume(
+        self,
+        topic_partition: TopicPartition,
+        partition: Partition,
+        committed: OffsetAndMetadata | None,
+        known: dict[Partition, Known],
+    ) -> Start:
+        """Decide where the group continues, and delete the state that does not apply there."""
+        begin = start(
+            f"{topic_partition.topic}-{topic_partition.partition}",
+            committed.offset if committed else None,
+            MARK if committed and _is_of_worker(committed.metadata) else None,
+            known[partition],
+            inbox=self._guarantee == "inbox",
+            ids=self._subscriptions[topic_partition.topic].id is not None,
+        )
+        if begin.message:
+            log.warning("%s", begin.message)
+        kept: list[range] = []
+        if (end := self.truncated.get(partition)) is not None:
+            if not begin.forget:
+                kept = [range(one.start, min(one.stop, end)) for one in known[partition].finished if one.start < end]
+            begin = Start(end if begin.offset is None else min(begin.offset, end), forget=True)
+        if begin.forget:
+            await self._store.forget(partition)
+            if kept:
+                await self._store.save(Progress(finished={partition: kept}), {})
+            known[partition] = Known(kept)
+        return begin
+
+    async def _first_offsets(
+        self, partitions: list[TopicPartition], outdated: Collection[TopicPartition]
+    ) -> Mapping[TopicPartition, int]:
+        """Where partitions begin for which neither Kafka nor the store has an offset."""
+        if not partitions:
+            return {}
+        own = [one for one in partitions if one.topic == self._subscriptions[one.topic].topic]  # no due topic
+        if own and self._reset == "none":
+            names = ", ".join(f"{partition.topic}-{partition.partition}" for partition in sorted(own))
+            raise WorkerError(
+                f"the group {self._group} has no offset for {names}, and auto_offset_reset is 'none': "
+                "set one with tautolog group reset"
+            )
+        old = []
+        if self._reset == "latest":
+            await self.note_partitions()
+            partitions = [partition for partition in partitions if partition.topic in self._cluster.topics]
+            firsts = {
+                partition: self._first(partition.topic)
+                for partition in partitions
+                if partition in own and partition not in outdated
+            }
+            known = await self._store.load(list(dict.fromkeys(firsts.values())))
+            old = [partition for partition, first in firsts.items() if known[first].is_finished(partition.partition)]
+        stable = self._cluster.settings["isolation_level"] == "read_committed"
+        ends = await self._cluster.offsets(old, LATEST, committed=stable)
+        return ends | await self._cluster.offsets(
+            [partition for partition in partitions if partition not in old], EARLIEST
+        )
+
+    def _first(self, name: str) -> Partition:
+        return Partition(f"first:{self._cluster.id}:{self._cluster.topics[name].id}", 0)
+
+    def _mark(self, topic: Topic) -> str:
+        plain = topic.uuid == ZERO_UUID or self._guarantee == "inbox"
+        return MARK if plain else f"{MARK} {self._cluster.id} {topic.id}"
+
+
+def _is_of_worker(metadata: str | None) -> bool:
+    return (metadata or "").partition(" ")[0] == MARK
+
+
+def _is_outdated(metadata: str | None, mark: str) -> bool:
+    """Whether a commit was made for an earlier topic with this name. One that a mirror has copied from another cluster was not.
+
+    >>> [_is_outdated(one, "tautolog here new") for one in ("tautolog here old", "tautolog there old", "tautolog", "")]
+    [True, False, False, False]
+    """
+    theirs, ours = (metadata or "").rpartition(" "), mark.rpartition(" ")
+    return mark != MARK and theirs[0] == ours[0] and theirs[2] != ours[2]

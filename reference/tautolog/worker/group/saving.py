@@ -1,0 +1,114 @@
+"""Saves the progress of partitions: first in the store, then as committed offsets in Kafka.
+
+After a crash between the two, the group continues at the older offset and skips the messages that are finished in the store.
+With the guarantee "transactional" the order is the other way round, because a message is finished when its transaction is committed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Collection, Mapping
+
+from aiokafka import AIOKafkaConsumer
+from aiokafka.errors import CommitFailedError, IllegalStateError, KafkaError
+from aiokafka.structs import OffsetAndMetadata
+
+from tautolog.history.operations import Operations
+from tautolog.worker.group.assigned import Assigned
+from tautolog.worker.sending.transactions import Transactions
+from tautolog.worker.store import LeaseLost, Progress
+from tautolog.worker.store.retrying import RetryingStore
+
+log = logging.getLogger("tautolog.worker")
+
+COMMIT_SECONDS = 10.0
+"""The timeout of a commit. After a timeout, the next save commits the offsets."""
+
+
+class Saver:
+    """Saves the progress of partitions. `lost` is called with each partition whose lease another worker has taken.
+
+    `transactions` is None if the offsets are committed without transactions.
+    """
+
+    def __init__(
+        self,
+        store: RetryingStore,
+        consumer: AIOKafkaConsumer,
+        transactions: Transactions | None,
+        history: Operations | None,
+        lost: Callable[[Assigned], None],
+    ) -> None:
+        self._store = store
+        self._consumer = consumer
+        self._transactions = transactions
+        self._history = history
+        self._lost = lost
+        self._lock = asyncio.Lock()
+
+    async def save(self, partitions: Collection[Assigned]) -> None:
+        """Save the new progress of these partitions, and commit their offsets."""
+        async with self._lock:
+            offsets = {partition: partition.offsets.committable for partition in partitions}
+            if self._transactions:
+                await self._commit(offsets)
+            leased = [partition for partition in partitions if partition.held]
+            together = [partition for partition in partitions if not partition.held]
+            for group in [together, *([partition] for partition in leased)]:
+                await self._store_progress(group)
+            if not self._transactions:
+                await self._commit(offsets)
+
+    async def _store_progress(self, partitions: Collection[Assigned]) -> None:
+        progress = Progress()
+        held: dict[str, int] = {}
+        for partition in partitions:
+            held.update(partition.held)
+            finished = partition.offsets.unsaved()
+            # A slow or paused transaction is committed after the save that has seen its messages finish.
+            if self._transactions and (finished or partition.stored < partition.committed):
+                finished, partition.stored = [range(partition.committed)], partition.committed
+            if finished:
+                progress.finished[partition.log] = finished
+            partition.move_runs(progress)
+            if partition.ends_cleanly():
+                progress.open[partition.log] = False
+        if progress.partitions():
+            try:
+                await self._store.save(progress, held)
+            except LeaseLost:
+                for partition in partitions:
+                    self._lost(partition)
+
+    async def _commit(self, committable: Mapping[Assigned, int]) -> None:
+        offsets = {one: offset for one, offset in committable.items() if offset > one.committed and not one.lost}
+        if not offsets:
+            return
+        value = {str(partition): offset for partition, offset in offsets.items()}
+        operation = self._history.begin("commit", value) if self._history else None
+        if self._transactions:
+            outcome = "ok" if await self._transactions.commit(offsets) else "info"
+        else:
+            outcome = await self._commit_offsets(offsets)
+        if self._history and operation:
+            self._history.end(operation, outcome)
+
+    async def _commit_offsets(self, offsets: Mapping[Assigned, int]) -> str:
+        """Return the outcome for the history."""
+        try:
+            async with asyncio.timeout(COMMIT_SECONDS):
+                await self._consumer.commit(
+                    {p.topic_partition: OffsetAndMetadata(offset, p.mark) for p, offset in offsets.items()}
+                )
+        except (CommitFailedError, IllegalStateError):
+            log.info("a rebalance came before offsets were committed: finished messages are fetched again and skipped")
+            return "fail"
+        except (KafkaError, TimeoutError) as error:
+            log.warning(
+                "offsets were not committed; the next commit includes them: %s", str(error) or "no answer in time"
+            )
+            return "info"
+        for partition, offset in offsets.items():
+            partition.committed = offset
+        return "ok"

@@ -1,0 +1,86 @@
+"""Follows the topics of a worker: they may be missing, get more partitions, or be deleted and created again.
+
+aiokafka's consumer would create a missing topic, because it asks for each topic that it subscribes to by name. With a pattern it
+asks for all topics, which creates none. That answer can be large, so the consumer asks rarely, and whenever the worker's own small
+requests show something else. This also repairs its view after an error in an answer, which it takes for a missing topic.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import re
+from collections.abc import Callable, Collection
+
+from aiokafka import AIOKafkaConsumer, ConsumerRebalanceListener
+from aiokafka.errors import KafkaError
+
+from tautolog.protocol.errors import ErrorCode
+from tautolog.worker.connections.cluster import Cluster
+from tautolog.worker.connections.refusals import describe, topic_error
+from tautolog.worker.errors import UsageError, WorkerError
+
+log = logging.getLogger("tautolog.worker")
+
+LOOK_SECONDS = 1.0
+"""The time between two requests while a topic is missing, or while the consumer has another view."""
+LEAST_SECONDS = 0.05
+
+
+class Topics:
+    """Subscribes the consumer to the topics `names`, for `listener`."""
+
+    def __init__(
+        self, names: Collection[str], cluster: Cluster, consumer: AIOKafkaConsumer, listener: ConsumerRebalanceListener
+    ) -> None:
+        self._names = names
+        self._cluster = cluster
+        self._consumer = consumer
+        self._listener = listener
+
+    def subscribe(self) -> None:
+        """Subscribe. A later call lets the consumer get new metadata, and causes a rebalance only if they differ."""
+        self._consumer.subscribe(pattern=rf"(?:{'|'.join(map(re.escape, self._names))})\Z", listener=self._listener)
+
+    async def follow(self, refreshed: Callable[[], None]) -> None:
+        """Keep the metadata current, and call `refreshed` after each answer. Raises `WorkerError` if a topic is refused."""
+        cluster, now = self._cluster, asyncio.get_running_loop().time
+        asked = subscribed = now()
+        while True:
+            await asyncio.sleep(max(LEAST_SECONDS, cluster.settings["retry_backoff_ms"] / 1000))
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(LOOK_SECONDS):
+                    await cluster.stale.wait()
+            if cluster.stale.is_set() or cluster.missing or cluster.errors or not self._agree():
+                cluster.ask_another_broker_next()
+            elif now() - asked < cluster.settings["metadata_max_age_ms"] / 1000:
+                continue
+            cluster.stale.clear()
+            asked, missing = now(), set(cluster.missing)
+            try:
+                await cluster.refresh()
+            except KafkaError as error:
+                cluster.report(error)
+                continue
+            check(cluster, self._names)
+            for name in sorted(cluster.missing - missing):
+                cluster.warn(f"topic {name} does not exist any more: the worker waits for it")
+            refreshed()
+            if not self._agree() and now() - subscribed >= LOOK_SECONDS:
+                subscribed = now()
+                self.subscribe()
+
+    def _agree(self) -> bool:
+        theirs = {name: len(self._consumer.partitions_for_topic(name) or ()) for name in self._consumer.subscription()}
+        return theirs == {name: len(topic.leaders) for name, topic in self._cluster.topics.items()}
+
+
+def check(cluster: Cluster, names: Collection[str]) -> None:
+    """Raise `WorkerError` if the last answer says that one of these topics can never be read."""
+    for name in names:
+        code = cluster.errors.get(name)
+        if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise WorkerError(f"messages cannot be read: {describe(topic_error(code, name))}")
+        if code == ErrorCode.INVALID_TOPIC_EXCEPTION:
+            raise UsageError(f"{name!r} is not a valid name of a topic")

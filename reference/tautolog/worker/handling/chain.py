@@ -1,0 +1,61 @@
+"""Gives each subscription its steps (`steps.py`) at the start of a run of the worker. The test client uses the same.
+
+The order is: expiry, span, decoding, a process of the pool, (the ids and the transaction), middleware, timeout, handler.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+
+import attrs
+
+from tautolog.worker.delay.delays import with_original_offsets
+from tautolog.worker.handling.django_connections import async_step
+from tautolog.worker.handling.lifespan import living
+from tautolog.worker.handling.pool import Pool
+from tautolog.worker.handling.steps import Step
+from tautolog.worker.monitoring.spans import span_step
+from tautolog.worker.options import Options
+from tautolog.worker.subscription import Subscription
+from tautolog.worker.values.decoding import decoding
+from tautolog.worker.values.deserializers import deserializing
+
+
+@contextlib.asynccontextmanager
+async def composed(options: Options, stopping: asyncio.Event) -> AsyncIterator[Options]:
+    """Yield the options with the steps of each subscription. What the steps need stays open until the block ends.
+
+    The lifespan comes first, because it may set up what the steps use. `stopping` interrupts its start with `Stopped`.
+    """
+    async with contextlib.AsyncExitStack() as resources:
+        state = await resources.enter_async_context(living(options.lifespan, stopping))
+        subscriptions = {
+            topic: await _compose(one, options, resources, state) for topic, one in options.subscriptions.items()
+        }
+        yield attrs.evolve(options, subscriptions=subscriptions)
+
+
+async def _compose(
+    subscription: Subscription,
+    options: Options,
+    resources: contextlib.AsyncExitStack,
+    state: Step | None,
+) -> Subscription:
+    outer: list[Step | None] = [
+        span_step(subscription, options.group),
+        state,
+        decoding(subscription),
+        deserializing(options.kafka),
+    ]
+    outer += subscription.outer  # that of a route
+    if subscription.processes:
+        pool = Pool(subscription, options.group)
+        await resources.enter_async_context(pool.running())
+        outer.append(pool.reserve)
+        subscription = attrs.evolve(subscription, handler=pool.handle)
+    first: list[Step] = [with_original_offsets] if subscription.delayed else []
+    if (subscription.awaits or options.middlewares) and (as_request := async_step()):
+        first.append(as_request)
+    return attrs.evolve(subscription, outer=tuple(filter(None, outer)), inner=(*first, *options.middlewares))

@@ -1,0 +1,129 @@
+"""Finds a message that ends the process: by `os._exit`, a segmentation fault, or the kernel's memory killer.
+
+A dead process cannot say which message killed it, and a write to the store before each run would make every worker slow. So a
+worker becomes careful step by step:
+
+1. The store knows that a partition is *open*, from its first run until the worker gives it back.
+2. If the next owner finds it open, there was a crash. For a while, this owner *marks* each run in the store before it begins.
+3. A message that is found marked is a *suspect*. It runs alone: no other handler of the process runs at the same time.
+4. If the process ends while a suspect runs alone, the crashes count as its failed runs (`retries.resumed`).
+
+So a message is blamed for the third crash at the earliest, and never for one that another message may have caused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Mapping, Sequence
+
+from tautolog.worker.group.assigned import Assigned
+from tautolog.worker.handling.retries import Pending
+from tautolog.worker.store import Note, Progress, Running
+from tautolog.worker.store.retrying import RetryingStore
+
+WATCH_SECONDS = 10.0
+"""The time for which runs are marked after a crash. Progress is saved often, so the cause is among the first messages."""
+ALONE_SECONDS = 10.0
+"""The longest time for which a suspect holds up the others, because it may hang. It doubles with each further crash."""
+LOOK_SECONDS = 0.02
+
+
+class Crashes:
+    """Keeps the marks of one worker.
+
+    Attributes:
+        running: The number of runs. A run without `watch` must count itself.
+        turn: A suspect holds it. Meanwhile each run needs `watch`.
+
+    """
+
+    def __init__(self, store: RetryingStore) -> None:
+        self.running = 0
+        self.turn = asyncio.Lock()
+        self._store = store
+
+    @contextlib.asynccontextmanager
+    async def watch(self, partition: Assigned, offsets: Sequence[int], pending: Pending) -> AsyncIterator[None]:
+        """Surround a run. The block begins when the store knows what the next owner needs after a crash."""
+        now = asyncio.get_running_loop().time()
+        if partition.watched_until is None:
+            partition.watched_until = now + WATCH_SECONDS if partition.crashed else now
+        watched = now < partition.watched_until
+        seconds = ALONE_SECONDS * 2 ** min(max(pending.crashes - 2, 0), 10)
+        alone = await self._wait_for_turn(seconds if pending.crashes else None)
+        self.running += 1
+        ended, keeper = asyncio.Event(), None
+        marked = watched or pending.crashes or (partition.crashed and pending.attempt > 1)
+        try:
+            mark = Note(crashes=pending.crashes, running=Running.ALONE if alone else Running.WITH_OTHERS)
+            marks = dict.fromkeys(offsets if marked else (), mark)
+            partition.marked |= marks
+            if marked and pending.attempt > 1:
+                partition.attempts |= dict.fromkeys(offsets, pending.attempt - 1)
+            await self.save(partition, marks)
+            partition.careful = watched
+            if alone:
+                keeper = asyncio.create_task(self._stay_alone(partition, marks, ended, seconds))
+                keeper.add_done_callback(lambda _: self.turn.release())
+            try:
+                yield
+            except Exception:
+                await self._end(partition, offsets, ended, keeper)
+                raise
+            await self._end(partition, offsets, ended, keeper)
+        finally:
+            self.running -= 1
+            if keeper:
+                keeper.cancel()
+            elif alone:
+                self.turn.release()
+
+    async def save(self, partition: Assigned, notes: Mapping[int, Note]) -> None:
+        """Store these notes now. Runs that wait at the same time share one write."""
+        partition.urgent |= notes
+        async with partition.saving:
+            if partition.urgent or not partition.opened:
+                progress = Progress(open={partition.log: True})
+                partition.notes |= partition.urgent
+                partition.urgent = {}
+                partition.move_runs(progress)
+                await self._store.save(progress, partition.held)
+                partition.opened = True
+
+    async def _wait_for_turn(self, seconds: float | None) -> bool:
+        """Wait while a suspect runs. With `seconds`, also wait for the end of all other runs, and keep the turn if they end."""
+        await self.turn.acquire()
+        alone = False
+        try:
+            if seconds is not None:
+                for _ in range(int(seconds / LOOK_SECONDS)):
+                    if not self.running:
+                        break
+                    await asyncio.sleep(LOOK_SECONDS)
+                alone = not self.running
+        finally:
+            if not alone:
+                self.turn.release()
+        return alone
+
+    async def _stay_alone(
+        self, partition: Assigned, marks: Mapping[int, Note], ended: asyncio.Event, seconds: float
+    ) -> None:
+        """Wait for the end of a suspect's run. Take back the mark "alone" before any other run begins."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await ended.wait()
+        shared = {offset: mark._replace(running=Running.WITH_OTHERS) for offset, mark in marks.items()}
+        await self.save(partition, dict.fromkeys(marks, Note()) if ended.is_set() else shared)
+
+    async def _end(
+        self, partition: Assigned, offsets: Sequence[int], ended: asyncio.Event, keeper: asyncio.Task[None] | None
+    ) -> None:
+        """The process has survived the run, so its messages are no suspects."""
+        ended.set()
+        if keeper:
+            await keeper
+        for offset in offsets:
+            if partition.marked.pop(offset, None):
+                partition.notes[offset] = Note()

@@ -1,0 +1,221 @@
+"""Writes messages that failed in their last run to the dead-letter topic. A message is finished only after the cluster has acknowledged it.
+
+A dead letter has the key, value and headers of its message, and the headers that Kafka 4.4 writes for share groups (KIP-1191).
+If Kafka refuses it, for example because it is too large, a smaller form is written, which says where the original is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import logging
+from collections.abc import Callable
+from typing import Any
+
+from aiokafka import AIOKafkaProducer
+from aiokafka.errors import (
+    CorruptRecordException,
+    InvalidTimestampError,
+    InvalidTopicError,
+    KafkaError,
+    MessageSizeTooLargeError,
+    PolicyViolationError,
+    RecordListTooLargeError,
+    UnknownError,
+)
+
+from tautolog.common.text import escaped
+from tautolog.worker.connections import kafka
+from tautolog.worker.errors import all_of
+from tautolog.worker.message import GROUP_HEADER, Headers, Message, Record, bytes_of, names, writable
+from tautolog.worker.monitoring import tracing
+from tautolog.worker.store import DeadLetter, Form
+
+log = logging.getLogger("tautolog.worker")
+
+ID_HEADER = "tautolog.id"
+"""The header with `Message.id`. It is kept when a dead letter is sent back to its topic."""
+ID_TOPIC_HEADER = "tautolog.id.topic"
+REDRIVEN_HEADER = "tautolog.redriven"
+"""`tautolog dead-letters redrive` adds these two: the topic for which the id was made, and the place of the dead letter."""
+TIMESTAMP_HEADER = "tautolog.timestamp"
+"""With `expires_after=`: the first timestamp of the message. A redriven record has a new one."""
+ORIGINAL_HEADER = "tautolog.original"
+OMITTED_HEADER = "tautolog.omitted"
+"""Only a smaller form has these two: the place of the message, and the parts of it that are left out."""
+PREFIX = "__dlq.errors."
+LONGEST_REASON, SHORT_TEXT = 1000, 100
+INVALID_RECORD = 87
+REFUSED = (
+    CorruptRecordException,
+    InvalidTimestampError,
+    InvalidTopicError,
+    MessageSizeTooLargeError,
+    PolicyViolationError,
+    RecordListTooLargeError,
+)
+UNKNOWN_TRIES, UNKNOWN_SECONDS = 3, 0.3
+"""aiokafka raises `UnknownError` for INVALID_RECORD, and also for a passing failure of a broker. Only the first one repeats."""
+
+
+def may_be_refusal(error: BaseException) -> bool:
+    """Whether this error can mean that Kafka will never accept a record."""
+    return isinstance(error, (*REFUSED, UnknownError)) or getattr(error, "errno", None) == INVALID_RECORD
+
+
+def headers(message: Message, letter: DeadLetter, group: str) -> Headers:
+    """The headers of a dead letter.
+
+    >>> message = Message("orders", 2, 7, headers=(("source", b"shop"),))
+    >>> for name, value in headers(message, DeadLetter("orders.dead", 6, "no such customer"), "billing"):
+    ...     print(name, value.decode())
+    source shop
+    tautolog.id orders:2:7
+    __dlq.errors.topic orders
+    __dlq.errors.partition 2
+    __dlq.errors.offset 7
+    __dlq.errors.group billing
+    __dlq.errors.delivery.count 6
+    __dlq.errors.message no such customer
+    """
+    smallest = letter.form == Form.PLACE_ONLY
+    about: dict[str, object] = {
+        ID_HEADER: message.place if smallest and len(message.id) > SHORT_TEXT else message.id,
+        f"{PREFIX}topic": message.topic,
+        f"{PREFIX}partition": message.partition,
+        f"{PREFIX}offset": message.original_offset,
+        f"{PREFIX}group": group,
+        f"{PREFIX}delivery.count": letter.attempts,
+        f"{PREFIX}message": letter.reason[:SHORT_TEXT] if smallest else letter.reason,
+    }
+    if (message.first_timestamp or -1) > 0:
+        about[TIMESTAMP_HEADER] = message.first_timestamp
+    if letter.form != Form.WHOLE:
+        about[f"{PREFIX}sha256"] = fingerprint(message)
+        about[ORIGINAL_HEADER] = message.place
+        about[OMITTED_HEADER] = "key,value,headers" if smallest else "value"
+    ours = (GROUP_HEADER, ID_HEADER, ID_TOPIC_HEADER, ORIGINAL_HEADER, OMITTED_HEADER)
+    given = tracing.replaced(message.headers, message.last_span) if message.in_its_trace else message.headers
+    own = [
+        (writable(name), value)
+        for name, value in (() if smallest else given)
+        if not name.startswith(PREFIX) and name not in ours and name not in about
+    ]
+    return (*own, *((name, str(value).encode(errors="backslashreplace")) for name, value in about.items()))
+
+
+def is_for_another_group(message: Message, group: str) -> bool:
+    """Whether this is the redriven dead letter of another group. On another topic, the header is only a copy."""
+    found = dict(message.headers)
+    ours = group.encode(errors="backslashreplace")
+    return found.get(GROUP_HEADER, ours) != ours and found.get(ID_TOPIC_HEADER) == message.topic.encode()
+
+
+def fingerprint(message: Message) -> str:
+    """A hash of the key and the value."""
+    key, value = bytes_of(message)
+    key = key or b""
+    digest = hashlib.sha256(len(key).to_bytes(4) + key)
+    digest.update(value or b"")
+    return digest.hexdigest()
+
+
+def reason(error: BaseException) -> str:
+    r"""Describe the error of a handler in one line, which any log and any store accepts.
+
+    >>> reason(KeyError("price"))
+    "KeyError: 'price'"
+    >>> print(reason(ValueError("cake \ud83c\0")))
+    ValueError: cake \ud83c\x00
+    """
+    try:
+        # The text of a group only counts its errors.
+        text = "; ".join(map(reason, all_of(error))) if isinstance(error, BaseExceptionGroup) else str(error)
+    except BaseException:  # noqa: BLE001  # `__str__` is code of the user
+        text = "(its text cannot be read)"
+    return one_line(f"{type(error).__name__}: {text[:LONGEST_REASON]}")
+
+
+def one_line(text: str) -> str:
+    """Make a reason of any text."""
+    return escaped(text[:LONGEST_REASON].replace("\n", " "))[:LONGEST_REASON]
+
+
+class DeadLetters:
+    """Writes dead letters, with producers from `new_producer`.
+
+    An idempotent producer has counted a record that fails, so Kafka refuses all its later records for this partition. That is why a
+    producer is replaced after any error.
+    """
+
+    def __init__(self, new_producer: Callable[[], AIOKafkaProducer], group: str) -> None:
+        self._new_producer = new_producer
+        self._group = group
+        self._producer: AIOKafkaProducer | None = None
+        self._starting = asyncio.Lock()
+
+    async def start(self) -> None:
+        """Connect."""
+        await self._shared()
+
+    async def stop(self) -> None:
+        """Close the connections."""
+        producer, self._producer = self._producer, None
+        if producer is not None:
+            await producer.stop()
+
+    async def record(self, message: Message, letter: DeadLetter) -> Record:
+        """Return the record of a dead letter. Raises `KafkaError` if its topic is not available."""
+        partitions = await (await self._shared()).partitions_for(letter.topic)
+        key, value = message.key, message.value
+        if letter.form != Form.WHOLE:
+            place = f"{message.topic}:{message.partition}:{message.original_offset}"
+            value = f"the message is not stored here: read it at {place}".encode()
+            key = place.encode() if letter.form == Form.PLACE_ONLY else key
+        fields: dict[str, Any] = {
+            "key": key,
+            "value": b"" if key is None and value is None else value,  # aiokafka sends no record without both
+            "headers": list(headers(message, letter, self._group)),
+            "partition": message.partition % len(partitions),
+        }
+        return Record(letter.topic, fields, letter=letter)
+
+    async def send(self, message: Message, letter: DeadLetter) -> None:
+        """Write one dead letter, in the largest form that Kafka accepts. Raises `KafkaError` if it accepts none now."""
+        record = await self.record(message, letter)
+        producer = await self._shared()
+        try:
+            await producer.send_and_wait(record.topic, **record.fields)
+        except KafkaError:  # the cause may be another dead letter, before this one or in its batch
+            if producer is self._producer:
+                await kafka.close(self.stop)
+            await self._send_alone(message, letter)
+
+    async def _send_alone(self, message: Message, letter: DeadLetter) -> None:
+        unknown = 0
+        while True:
+            record = await self.record(message, letter)
+            producer = await self._started()
+            try:
+                await producer.send_and_wait(record.topic, **record.fields)
+            except KafkaError as error:
+                if not may_be_refusal(error) or letter.form == Form.PLACE_ONLY:
+                    raise
+                if isinstance(error, UnknownError) and (unknown := unknown + 1) < UNKNOWN_TRIES:
+                    await asyncio.sleep(UNKNOWN_SECONDS)
+                    continue
+                log.warning("the dead letter of %s is made smaller: %s", names([message]), reason(error))
+                letter = letter.smaller()
+            else:
+                return
+            finally:
+                await kafka.close(producer.stop)
+
+    async def _shared(self) -> AIOKafkaProducer:
+        async with self._starting:
+            if self._producer is None:
+                self._producer = await self._started()
+            return self._producer
+
+    async def _started(self) -> AIOKafkaProducer:
+        return await kafka.started(self._new_producer())

@@ -1,0 +1,70 @@
+"""Gives each run of a handler what Django gives a request: its connections are checked before it, and closed or returned after it.
+
+Without this, a pool would run dry, and after a restart of the database every later run in a thread would fail. This module imports
+Django only if the application has set it up.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from tautolog.worker.handling.steps import Proceed, Step
+    from tautolog.worker.message import Message
+
+_OPENED: ContextVar[list[Any] | None] = ContextVar("tautolog.worker.django", default=None)
+"""The connections that the async code of a run has opened."""
+
+
+def call_and_tidy(handler: Callable[[Any], object], argument: object) -> object:
+    """Call a plain handler. `CONN_MAX_AGE` and `CONN_HEALTH_CHECKS` decide what happens to the connections of this thread."""
+    _close_old()
+    try:
+        return handler(argument)
+    finally:
+        _close_old()
+
+
+def async_step() -> Step | None:
+    """The step for async code, or None without Django. As under ASGI, the ORM of each run has a thread and a connection of its own."""
+    if not _is_set_up():
+        return None
+    from asgiref.sync import ThreadSensitiveContext, sync_to_async  # noqa: PLC0415  # it comes with Django
+    from django.db import connections  # noqa: PLC0415  # it is optional
+    from django.db.backends.signals import connection_created  # noqa: PLC0415  # same
+
+    connection_created.connect(_note)
+
+    async def as_request(_messages: list[Message], proceed: Proceed) -> None:
+        opened: list[Any] = []
+        _OPENED.set(opened)
+        async with ThreadSensitiveContext():
+            try:
+                await proceed()
+            finally:
+                if opened:  # a run without the ORM starts no thread
+                    await sync_to_async(connections.close_all)()
+
+    return as_request
+
+
+def _note(connection: Any, **_: object) -> None:
+    if (opened := _OPENED.get()) is not None:
+        opened.append(connection)
+
+
+def _is_set_up() -> bool:
+    # Another thread may be in the middle of importing the module.
+    return (
+        hasattr(sys.modules.get("django.db"), "close_old_connections")
+        and sys.modules["django.conf"].settings.configured
+    )
+
+
+def _close_old() -> None:
+    if _is_set_up():
+        sys.modules["django.db"].reset_queries()
+        sys.modules["django.db"].close_old_connections()

@@ -1,0 +1,242 @@
+"""Recognises messages by an id instead of their offset. A producer may send a message twice, or a dead letter is sent back.
+
+The worker looks up the ids before it calls the handler, and saves them after it. Two messages with the same id are never processed at
+the same time in one worker. With the guarantees "lease" and "inbox", this applies to all workers of the group.
+
+A wrong match drops a message. So the store gets a *key* for each id, which says more than the id:
+
+- Every key contains the id of the topic, because order 1 and refund 1 are different messages.
+- The key for the header `tautolog.id` also contains the key and the value of the message. Applications copy all headers to the
+  records that they send, and these records are other messages.
+
+Earlier versions stored the ids themselves. They are looked up, too, until they expire.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence, Sized
+from contextlib import asynccontextmanager
+from contextvars import copy_context
+from hashlib import blake2b
+from typing import NamedTuple
+
+import attrs
+
+from tautolog.worker.errors import Reject
+from tautolog.worker.group.assigned import Assigned
+from tautolog.worker.group.leases import Leases
+from tautolog.worker.handling.calls import Failed
+from tautolog.worker.handling.dead_letters import (
+    ID_HEADER,
+    ID_TOPIC_HEADER,
+    PREFIX,
+    REDRIVEN_HEADER,
+    fingerprint,
+    reason,
+)
+from tautolog.worker.message import Message
+from tautolog.worker.store.base import KEEP_IDS_SECONDS, IdsTaken
+from tautolog.worker.store.retrying import RetryingStore
+
+BUSY_SECONDS = 0.5
+"""The interval at which a message checks whether another worker still processes its id."""
+_PLACE = re.compile(r"([\w-]{22}):\d+:\d+")
+_ADDRESS = re.compile(r"<.* at 0x[0-9a-fA-F]+>")
+
+
+class Identity(NamedTuple):
+    """The ids of a message, and their keys in the store. A redriven message can have two: from its header, and from `id=`."""
+
+    ids: list[str]
+    keys: list[str]
+
+
+@attrs.frozen
+class Claim:
+    """The messages of one run of a handler.
+
+    Attributes:
+        messages: The messages that are not finished yet.
+        keys: The keys of the ids of these messages.
+        held: The leases for these keys.
+
+    """
+
+    messages: list[Message]
+    keys: Sequence[str] = ()
+    held: Mapping[str, int] = attrs.Factory(dict)
+
+
+class Ids:
+    """Looks up ids, and reserves them while their messages are processed. `leases` is None if the guarantee needs no leases."""
+
+    def __init__(self, store: RetryingStore, leases: Leases | None) -> None:
+        self._store = store
+        self._leases = leases
+        self._reserved: dict[str, asyncio.Event] = {}
+
+    @asynccontextmanager
+    async def claim(self, found: Mapping[Message, Identity], messages: Sequence[Message]) -> AsyncIterator[Claim]:
+        """Reserve the ids, and yield the messages that are not finished. `found` is the result of `identify`."""
+        keys = dict.fromkeys(key for one in found.values() for key in one.keys)
+        finished = await self._reserve(keys)
+        try:
+            held = await self._lease(keys)
+            seen = await self._store.seen([*keys, *(text for one in found.values() for text in one.ids)])
+            yield _unfinished(found, messages, seen, held)
+        finally:
+            self._free(keys, finished)
+            if self._leases:
+                task = asyncio.current_task()
+                cancelled = task is not None and task.cancelling() > 0  # then its thread may still be running
+                await self._leases.release(keys, at_once=not cancelled)
+
+    async def run_claiming(
+        self, found: Mapping[Message, Identity], messages: Sequence[Message], run: Callable[[Claim], Awaitable[None]]
+    ) -> None:
+        """For a store with `claims_ids`: `run` begins a transaction, which finds the finished ids. It needs no other call."""
+        keys = dict.fromkeys(key for one in found.values() for key in one.keys)
+        finished, seen = await self._reserve(keys), set[str]()
+        try:
+            while True:
+                try:
+                    return await run(_unfinished(found, messages, seen, {}))
+                except IdsTaken as taken:
+                    seen.update(taken.ids)
+        finally:
+            self._free(keys, finished)
+
+    async def _reserve(self, keys: Collection[str]) -> asyncio.Event:
+        while busy := [self._reserved[key] for key in keys if key in self._reserved]:
+            await busy[0].wait()
+        finished = asyncio.Event()
+        self._reserved.update(dict.fromkeys(keys, finished))
+        return finished
+
+    def _free(self, keys: Collection[str], finished: asyncio.Event) -> None:
+        for key in keys:
+            del self._reserved[key]
+        finished.set()
+
+    async def first_copies(self, found: Mapping[Message, Identity], messages: Sequence[Message]) -> list[Message]:
+        """For the guarantee "transactional": leave out the messages whose id belongs to another offset.
+
+        The store cannot take part in Kafka's transaction, so it cannot know whether an id is finished. It decides instead, before
+        the first run, which copy of a message may run. Kafka's transaction then gives this one offset one effect.
+        """
+        return [one for one in messages if one not in found or await self._assign(found[one].keys, one)]
+
+    async def give_back(self, partition: Assigned, message: Message) -> None:
+        """Let another copy run, because the copy that `first_copies` has chosen becomes a dead letter."""
+        if (text := id_in_header(partition, message)) and (
+            held := await self._assign([key_of_copy(partition, message, text)], message)
+        ):
+            await self._store.release(held)
+
+    async def _assign(self, keys: Collection[str], message: Message) -> dict[str, int]:
+        return await self._store.lease(keys, f"{message.partition}:{message.offset}", KEEP_IDS_SECONDS)
+
+    async def _lease(self, keys: Collection[str]) -> dict[str, int]:
+        if self._leases is None:
+            return {}
+        while len(held := await self._leases.take(keys)) < len(keys):
+            await self._leases.release(keys)
+            await asyncio.sleep(BUSY_SECONDS)
+        return held
+
+
+def _unfinished(
+    found: Mapping[Message, Identity], messages: Sequence[Message], finished: Collection[str], held: Mapping[str, int]
+) -> Claim:
+    left, new, seen = [], [], set(finished)
+    for message in messages:
+        if one := found.get(message):
+            if not seen.isdisjoint((*one.ids, *one.keys)):
+                continue
+            seen.update(one.keys)
+            new += one.keys
+            message.token = held.get(one.keys[-1], message.token)
+        left.append(message)
+    return Claim(left, new, held)
+
+
+def identify(partition: Assigned, messages: Sequence[Message]) -> dict[Message, Identity]:
+    """Set `Message.id` of all messages that have an id of their own, and return their identities."""
+    found = {}
+    for message in messages:
+        one = Identity([], [])
+        if message.headers and (text := id_in_header(partition, message)):
+            one.ids.append(text)
+            one.keys.append(key_of_copy(partition, message, text))
+        try:
+            text = _id_from_user(partition, message)
+        except Failed:
+            if not one.ids:
+                raise
+        else:
+            if text:
+                one.ids.append(text)
+                one.keys.append(key_of(_topic_id(partition, message), text))
+        if message.origin and partition.held and not one.ids:  # a crash may have written it twice to the wait topic
+            one.ids.append(message.place)
+            one.keys.append(key_of_copy(partition, message, message.place))
+        if one.ids:
+            message.id = one.ids[0]
+            found[message] = one
+    return found
+
+
+def key_of(*parts: str) -> str:
+    """The name in the store for an id. It is short and plain, whatever the id contains."""
+    return "id:" + blake2b("\0".join(parts).encode(errors="surrogatepass"), digest_size=16).hexdigest()
+
+
+def key_of_copy(partition: Assigned, message: Message, text: str) -> str:
+    """The key that all redriven copies of this message have, if their header has the id `text`."""
+    return key_of(fingerprint(message), _topic_id(partition, message), text)
+
+
+def _topic_id(partition: Assigned, message: Message) -> str:
+    return message.origin.topic_id if message.origin else partition.log.topic_id
+
+
+def id_in_header(partition: Assigned, message: Message) -> str | None:
+    """Return the id that a dead letter has brought back, unless it was made for another topic."""
+    headers = {name: value for name, value in message.headers if value}
+    if ID_HEADER not in headers:
+        return None
+    text = headers[ID_HEADER].decode(errors="replace")
+    if topic := headers.get(ID_TOPIC_HEADER) or headers.get(f"{PREFIX}topic"):
+        ours = topic == message.topic.encode()
+    elif place := _PLACE.fullmatch(text):  # earlier versions did not name the topic, but their other headers do
+        ours = place[1] == _topic_id(partition, message)
+    elif source := headers.get(REDRIVEN_HEADER):
+        letters = source.decode(errors="replace").partition(":")[0]
+        ours = letters in {partition.subscription.dead_letter, f"{message.topic}.dead"}
+    else:
+        ours = True
+    return text if ours else None
+
+
+def _id_from_user(partition: Assigned, message: Message) -> str | None:
+    function = partition.subscription.id
+    if function is None:
+        return None
+    try:
+        return _as_text(copy_context().run(function, message))
+    except BaseException as error:  # noqa: BLE001  # the code of the user, like a handler
+        raise Failed(Reject(f"the id function failed: {reason(error)}")) from None
+
+
+def _as_text(given: object) -> str | None:
+    if given is None or (isinstance(given, Sized) and len(given) == 0):
+        return None
+    text = str(given)
+    if not isinstance(given, (str, bytes)) and _ADDRESS.fullmatch(text):  # the next object gets the same address
+        if inspect.iscoroutine(given):
+            given.close()
+        raise TypeError(f"it returned a {type(given).__name__}, which has no text of its own")
+    return text

@@ -1,0 +1,215 @@
+"""A fixed number of tasks that run the handlers."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from time import monotonic
+
+from tautolog.worker.errors import WorkerError
+from tautolog.worker.group.assigned import Assigned, Job
+from tautolog.worker.handling.handler_task import HandlerTask
+from tautolog.worker.handling.queues import queue_for
+from tautolog.worker.subscription import Subscription
+
+SLOW_WRITE_SECONDS = 1.0
+YIELD_AFTER = 16
+"""After this number of jobs a task lets other tasks run, so that heartbeats are sent in time."""
+
+
+class Runner(HandlerTask):
+    """A task of `Runners`, with the job that it runs now."""
+
+    def __init__(
+        self,
+        task: asyncio.Task[None],
+        witness: asyncio.Task[object],
+        start_another: Callable[[], None],
+        put: Callable[[Job], None],
+    ) -> None:
+        super().__init__(task, witness)
+        self.job: Job | None = None
+        self.retired = False  # another task has its place, and this one ends after its job
+        self._start_another = start_another
+        self._put = put
+
+    @contextlib.contextmanager
+    def writing(self, *, pause: bool) -> Iterator[None]:
+        """If this takes long, the task gives up its place, or one topic could occupy all tasks. With `pause`, the partition pauses."""
+        assert self.job is not None
+        partition, slow = self.job.partition, False
+
+        def step_aside() -> None:
+            nonlocal slow
+            slow = pause
+            partition.slow_writes += slow
+            if not (self.retired or self.dismissed):
+                self.retired = True
+                self._start_another()
+
+        timer = asyncio.get_running_loop().call_later(SLOW_WRITE_SECONDS, step_aside)
+        try:
+            yield
+        finally:
+            timer.cancel()
+            partition.slow_writes -= slow
+            if slow and not partition.slow_writes:
+                held_back, partition.held_back = partition.held_back, []
+                for job in held_back:
+                    self._put(job)
+
+
+class Runners:
+    """Runs at most `count` jobs at the same time. No job starts while `allowed` is not set. `queues.py` decides their order."""
+
+    def __init__(self, count: int, allowed: asyncio.Event, subscriptions: Collection[Subscription] = ()) -> None:
+        self.count = count
+        self._allowed = allowed
+        self._ordered = queue_for(subscriptions, count)
+        # An `asyncio.Queue` would cost a twentieth of the worker's time for a message.
+        self._jobs = deque[Job]() if self._ordered is None else self._ordered
+        self._idle: deque[asyncio.Future[None]] = deque()
+        self._runners: dict[asyncio.Task[None], Runner] = {}
+        self._witness: asyncio.Task[object]
+        self._busy_tasks = count
+        self._busy_share = 1.0
+        self._busy_seconds = 0.0
+        self._counted_until = 0.0
+        self._tasks: asyncio.TaskGroup
+        self._process: Callable[[Job], Awaitable[None]]
+
+    def start(self, tasks: asyncio.TaskGroup, process: Callable[[Job], Awaitable[None]]) -> None:
+        """Start the tasks in the group `tasks`. They call `process` for each job."""
+        self._tasks = tasks
+        self._process = process
+        self._witness = tasks.create_task(asyncio.Event().wait())
+        self._counted_until = asyncio.get_running_loop().time()
+        for _ in range(self.count):
+            self._start_one()
+
+    def put(self, job: Job) -> None:
+        """Run the job as soon as a task is free."""
+        job.ready = monotonic()
+        self._jobs.append(job)
+        if self._idle:
+            self._wake_one()
+
+    def _wake_one(self) -> None:
+        while self._jobs and self._idle:
+            if not (idle := self._idle.popleft()).done():
+                idle.set_result(None)
+                return
+
+    @property
+    def busy_seconds(self) -> float:
+        """The used capacity since the start, in seconds. All of it is used while every task, or every process of a pool, has a job."""
+        self._count_time()
+        return self._busy_seconds
+
+    def _count_time(self, change: int = 0) -> None:
+        """Count the time since the last call. Then change the number of tasks that have a job."""
+        now = asyncio.get_running_loop().time()
+        self._busy_seconds += (now - self._counted_until) * self._busy_share
+        self._counted_until = now
+        self._busy_tasks += change
+        self._busy_share = max(
+            self._busy_tasks / self.count, 0.0 if self._ordered is None else self._ordered.busiest_pool
+        )
+
+    @property
+    def running(self) -> list[Job]:
+        """The jobs whose handlers are running."""
+        return [runner.job for runner in self._runners.values() if runner.job is not None]
+
+    async def drain(self, partitions: Collection[Assigned], seconds: float) -> list[Job]:
+        """Start no more jobs of these partitions, and wait for the running ones. After `seconds`, cancel and return the rest."""
+        for partition in partitions:
+            partition.revoke()
+        try:
+            async with asyncio.timeout(seconds):
+                for partition in partitions:
+                    await partition.idle.wait()
+        except TimeoutError:
+            return self.cancel(partitions)
+        return []
+
+    def cancel(self, partitions: Collection[Assigned]) -> list[Job]:
+        """Cancel the running jobs of these partitions, and return them."""
+        for partition in partitions:
+            partition.abandon()
+        late = []
+        for runner in list(self._runners.values()):
+            if runner.job is not None and runner.job.partition in partitions:
+                late.append(runner.job)
+                runner.task.cancel()
+                if not runner.dismissed:
+                    runner.replaced = True
+                    if not runner.retired:
+                        self._start_one()
+        return late
+
+    def stop(self) -> None:
+        """End the tasks."""
+        for task in (self._witness, *self._runners):
+            task.cancel()
+
+    def _start_one(self) -> None:
+        task = self._tasks.create_task(self._run())
+        self._runners[task] = Runner(task, self._witness, self._start_one, self.put)
+        task.add_done_callback(self._runners.pop)
+
+    async def _run(self) -> None:
+        await asyncio.sleep(0)  # an eager task begins before it is in `_runners`
+        task = asyncio.current_task()
+        assert task is not None
+        runner = self._runners[task]
+        try:
+            await self._run_jobs(runner)
+        except asyncio.CancelledError:
+            if runner.dismissed:
+                raise
+        if not runner.dismissed:  # its job would wait for ever, and nobody would know
+            raise WorkerError("a task of the worker was cancelled: a handler must not cancel it after its own end")
+
+    async def _run_jobs(self, runner: Runner) -> None:
+        jobs, ordered, allowed = self._jobs, self._ordered, self._allowed
+        done = 0
+        while not runner.replaced:
+            job = jobs.popleft() if jobs else await self._next_job()
+            if not allowed.is_set():
+                await allowed.wait()
+            partition = job.partition
+            runner.job, job.runner = job, runner
+            partition.begin()
+            try:
+                if partition.slow_writes:
+                    partition.held_back.append(job)
+                elif not partition.revoked:
+                    await self._process(job)
+            except asyncio.CancelledError:
+                if not runner.replaced:
+                    partition.interrupted = True
+                raise
+            finally:
+                runner.job = None
+                partition.end()
+                if ordered is not None:
+                    ordered.ended(job)
+                    self._wake_one()  # a job may have waited for this process
+            runner.replaced |= runner.retired
+            done += 1
+            if not done % YIELD_AFTER:
+                await asyncio.sleep(0)
+
+    async def _next_job(self) -> Job:
+        """Wait for the next job. A task is busy except while it waits here."""
+        self._count_time(-1)
+        try:
+            while not self._jobs:
+                self._idle.append(idle := asyncio.get_running_loop().create_future())
+                await idle
+            return self._jobs.popleft()
+        finally:
+            self._count_time(+1)

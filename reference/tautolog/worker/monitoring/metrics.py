@@ -1,0 +1,151 @@
+"""`--metrics HOST:PORT`: the reports of the workers, for Prometheus at `/metrics` and for health checks at `/health`.
+
+`/health` is 200 while every worker of this process sends reports, and 503 otherwise. A worker sends none before it has joined its
+group, and while a handler blocks its event loop. It is also 503 while a report says that a handler hangs (`hangs.py`).
+Further lines of its text describe the outbox. They leave the status as it is, because a restart would not empty the outbox.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
+from typing import Any
+
+from prometheus_client import CollectorRegistry, ProcessCollector, make_wsgi_app
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from tautolog.common.web import WebServer, health
+from tautolog.worker.errors import UsageError
+from tautolog.worker.handling.hangs import HANGS
+from tautolog.worker.store import Store, StoreError, WorkerStatus
+from tautolog.worker.store.outbox import Backlog, StoredOutbox
+
+log = logging.getLogger("tautolog.worker")
+
+HIGHEST_PORT = 65_535
+READ_SECONDS = 1.0
+STALE_SECONDS = 10.0
+"""The workers are unhealthy if the store has not answered for this time."""
+COUNT_SHARE = 0.05
+"""The share of the time in which the store may count the outbox, which takes long if that is large."""
+
+
+class Metrics(Collector):
+    """The latest reports, as metrics. `backlog` is that of the group's outbox."""
+
+    def __init__(self, group: str) -> None:
+        self.backlog: list[Backlog] = []
+        self._group = group
+        self._reports: list[WorkerStatus] = []
+        self._missing: Collection[str] = ()
+        self._updated = 0.0
+
+    def update(self, reports: Collection[WorkerStatus], names: Collection[str]) -> None:
+        """Store the reports of the workers with these names."""
+        self._reports = [report for report in reports if report.worker in names]
+        self._missing = set(names) - {report.worker for report in self._reports}
+        self._updated = time.monotonic()
+
+    def problem(self) -> str | None:
+        """The reason why the workers are unhealthy, or None."""
+        if time.monotonic() - self._updated > STALE_SECONDS:
+            return "no recent answer from the store"
+        if self._missing:
+            return f"no report from {', '.join(sorted(self._missing))}"
+        return next((f"{one.worker}: {one.doing}" for one in self._reports if one.doing.startswith(HANGS)), None)
+
+    def collect(self) -> Iterator[Metric]:
+        """Create the metrics. The client library calls this for each request."""
+        names = ["group", "worker"]
+        for name, text in (
+            ("finished", "Messages whose handler succeeded."),
+            ("retries", "Failed runs of a handler that were followed by another one."),
+            ("dead_letters", "Messages that went to a dead-letter topic."),
+            ("deleted", "Offsets that Kafka deleted before the group had processed them."),
+        ):
+            counter = CounterMetricFamily(f"tautolog_worker_{name}", text, labels=names)
+            for report in self._reports:
+                counter.add_metric([self._group, report.worker], getattr(report, name))
+            yield counter
+        busy = GaugeMetricFamily("tautolog_worker_busy_ratio", "Used share of the capacity.", labels=names)
+        lag = GaugeMetricFamily("tautolog_worker_lag", "Messages behind the end.", labels=[*names, "partition"])
+        for report in self._reports:
+            busy.add_metric([self._group, report.worker], report.busy)
+            for partition, messages in report.lag.items():
+                lag.add_metric([self._group, report.worker, partition], messages)
+        yield busy
+        yield lag
+        waiting = GaugeMetricFamily("tautolog_worker_waiting", "Delayed messages that wait.", labels=[*names, "topic"])
+        for report in self._reports:
+            for topic, messages in report.waiting.items():
+                waiting.add_metric([self._group, report.worker, topic], messages)
+        yield waiting
+        for name, field, text in (
+            ("records", "records", "Records in the outbox of the group."),
+            ("age_seconds", "seconds", "Age of the oldest record in the outbox."),
+            ("refused", "refused", "Records in the outbox that Kafka has refused."),
+        ):
+            gauge = GaugeMetricFamily(f"tautolog_worker_outbox_{name}", text, labels=["group", "topic"])
+            for one in self.backlog:
+                gauge.add_metric([self._group, one.topic], getattr(one, field))
+            yield gauge
+
+
+@contextlib.asynccontextmanager
+async def serving(address: str, store: Store, names: Callable[[], Collection[str]]) -> AsyncIterator[None]:
+    """Serve the metrics of the workers with these names until the block ends."""
+    metrics = Metrics(store.group)
+    registry = CollectorRegistry()
+    registry.register(metrics)
+    ProcessCollector(registry=registry)
+    host, colon, port = address.rpartition(":")
+    if not colon or not port.isdecimal() or int(port) > HIGHEST_PORT:
+        raise UsageError(f"metrics {address!r} is not HOST:PORT")
+    try:
+        server = WebServer(host.strip("[]"), int(port))
+    except OSError as error:
+        raise UsageError(f"metrics cannot be served at {address}: {error.strerror}") from error
+    log.info("metrics at %s/metrics", server.url)
+    resources = contextlib.ExitStack()
+    resources.enter_context(server)
+    resources.enter_context(server.serving(_application(metrics, registry)))
+    tasks = [asyncio.create_task(_update(metrics, store, names))]
+    if store.outbox:
+        tasks.append(asyncio.create_task(_count(metrics, store.outbox)))
+    try:
+        yield
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.get_running_loop().run_in_executor(None, resources.close)
+
+
+async def _update(metrics: Metrics, store: Store, names: Callable[[], Collection[str]]) -> None:
+    while True:
+        with contextlib.suppress(StoreError):
+            metrics.update(await store.workers(), names())
+        await asyncio.sleep(READ_SECONDS)
+
+
+async def _count(metrics: Metrics, outbox: StoredOutbox) -> None:
+    now = asyncio.get_running_loop().time
+    while True:
+        began = now()
+        with contextlib.suppress(StoreError):
+            metrics.backlog = await outbox.backlog()
+        await asyncio.sleep(min(max(READ_SECONDS, (now() - began) / COUNT_SHARE), 6 * STALE_SECONDS))
+
+
+def _application(metrics: Metrics, registry: CollectorRegistry) -> Callable[[dict[str, Any], Any], Iterable[bytes]]:
+    prometheus = make_wsgi_app(registry)
+
+    def application(environ: dict[str, Any], start_response: Any) -> Iterable[bytes]:
+        if environ["PATH_INFO"] != "/health":
+            return prometheus(environ, start_response)  # type: ignore[no-any-return]  # the library's own type says Any
+        return [*health(start_response, metrics.problem()), *(f"{one}\n".encode() for one in metrics.backlog)]
+
+    return application

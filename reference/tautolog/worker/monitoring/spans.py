@@ -1,0 +1,71 @@
+"""The outer step that gives each run a span of OpenTelemetry. `docs/how-to/scale-workers.md` lists the spans."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from typing import Any
+
+from tautolog.worker.handling.calls import Failed
+from tautolog.worker.handling.dead_letters import reason
+from tautolog.worker.handling.steps import Proceed, Step
+from tautolog.worker.message import Message
+from tautolog.worker.monitoring import tracing
+from tautolog.worker.subscription import Subscription
+
+LONGEST_KEY = 256
+
+
+def span_step(subscription: Subscription, group: str) -> Step | None:
+    """The step, or None if the application has set no tracer provider."""
+    if (tracer := tracing.tracer()) is None:
+        return None
+    from opentelemetry import context, trace  # noqa: PLC0415  # it is optional
+
+    name = f"process {subscription.topic}"
+    common = tracing.attributes_of("process", subscription.topic) | {"messaging.consumer.group.name": group}
+
+    async def step(messages: list[Message], proceed: Proceed) -> None:
+        producers = [tracing.context_in(one.headers) for one in messages]
+        parent = producers[0] if len(messages) == 1 else context.Context()  # a span has one parent
+        earlier = [tracing.context_in(run) for run in dict.fromkeys(one.last_span for one in messages) if run]
+        attributes = common | _attributes(messages, batch=bool(subscription.batch))
+        links = tracing.links_to([*producers, *earlier])
+        span = tracer.start_span(name, parent, trace.SpanKind.CONSUMER, attributes, links)
+        inside = trace.set_span_in_context(span, parent)
+        token = context.attach(inside)
+        try:
+            await proceed()
+        except BaseException as raised:
+            error = raised.error if isinstance(raised, Failed) else raised
+            tracing.mark_failed(span, error, reason(error))
+            if isinstance(raised, Failed):
+                with contextlib.suppress(Exception):  # the text of an error is code of the user
+                    span.record_exception(error)
+            headers = tracing.headers_of(inside)
+            for message in messages:
+                message.last_span, message.in_its_trace = headers, len(messages) == 1
+            raise
+        finally:
+            context.detach(token)
+            span.end()
+
+    return step
+
+
+def _attributes(messages: Sequence[Message], *, batch: bool) -> dict[str, Any]:
+    first = messages[0]
+    found: dict[str, Any] = {
+        "messaging.destination.partition.id": str(first.partition),
+        "tautolog.attempt": first.attempt,
+    }
+    if batch:
+        found["messaging.batch.message_count"] = len(messages)
+    if len(messages) == 1:
+        found["messaging.kafka.offset"] = first.original_offset
+        if first.value is None:
+            found["messaging.kafka.message.tombstone"] = True
+        if first.key is not None and len(first.key) <= LONGEST_KEY:
+            with contextlib.suppress(UnicodeDecodeError):  # the conventions want only a key that has a clear text
+                found["messaging.kafka.message.key"] = first.key.decode()
+    return found

@@ -1,0 +1,1 @@
+"""Fetches the records of the assigned partitions, within the worker's memory."""

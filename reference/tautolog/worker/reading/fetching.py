@@ -1,0 +1,302 @@
+"""Fetches batches from one broker into the backlogs of its partitions, and finds out what the errors in its answer mean.
+
+A fetch names the id of the topic, so a position in a deleted topic is never used in a new topic with its name. Offsets can also lose
+their meaning in one topic:
+
+| the log | the worker |
+|---|---|
+| begins after the position: retention has deleted records | reports them, and continues at the beginning |
+| lost its end in an unclean election (KIP-320) | continues where the logs differ, and forgets what was finished after it |
+| ends before the position for another reason | starts again as `auto_offset_reset` says |
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+
+from aiokafka import TopicPartition
+from aiokafka.errors import KafkaError
+
+from tautolog.client.protocol import EARLIEST, FETCH_BY_NAME, LATEST, Api
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.offset_for_leader_epoch import (
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
+)
+from tautolog.worker.connections.cluster import Cluster, by_topic
+from tautolog.worker.connections.connection import UnsupportedError
+from tautolog.worker.connections.refusals import describe, topic_error
+from tautolog.worker.errors import WorkerError
+from tautolog.worker.monitoring.counters import Counters
+from tautolog.worker.reading.backlog import Backlog, DamagedError
+from tautolog.worker.store import Known
+
+log = logging.getLogger("tautolog.worker")
+
+FETCH = FETCH_BY_NAME._replace(highest=15)
+END_OF_EPOCH = Api(api_keys.OFFSET_FOR_LEADER_EPOCH, 3, 4)
+DAMAGED_SECONDS = 2.0
+REPLICA_SECONDS = 300.0
+"""After this time the leader is asked again which replica is nearest (KIP-392)."""
+MOVED = {
+    ErrorCode.FENCED_LEADER_EPOCH,
+    ErrorCode.INCONSISTENT_TOPIC_ID,
+    ErrorCode.LEADER_NOT_AVAILABLE,
+    ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    ErrorCode.OFFSET_NOT_AVAILABLE,
+    ErrorCode.REPLICA_NOT_AVAILABLE,
+    ErrorCode.UNKNOWN_LEADER_EPOCH,
+    ErrorCode.UNKNOWN_TOPIC_ID,
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+}
+"""Errors that new metadata ends. They are part of each election."""
+
+
+class Readable(Protocol):
+    """A partition: one that the group has assigned, or one of a wait topic."""
+
+    topic_partition: TopicPartition
+    revoked: bool
+
+
+Place = TypeVar("Place", bound=Readable)
+
+
+class Source(Generic[Place]):
+    """The reading of one partition.
+
+    Attributes:
+        uuid: The id of its topic.
+        known: What the store knew when the partition was opened.
+        end: The high watermark, or None before the first answer.
+        answers: The number of answers without an error.
+        not_before: The time of the event loop until which it is not fetched.
+        replica: The follower that serves it, and until when.
+        checked_epoch: The leader epoch in which the position is known to be valid.
+        fetching: A request for it is under way.
+        wanted: There is room for more of its batches.
+
+    """
+
+    def __init__(self, partition: Place, uuid: bytes, known: Known, backlog: Backlog) -> None:
+        self.partition = partition
+        self.topic_partition = partition.topic_partition
+        self.uuid = uuid
+        self.known = known
+        self.backlog = backlog
+        self.end: int | None = None
+        self.answers = 0
+        self.not_before = 0.0
+        self.replica = (-1, 0.0)
+        self.checked_epoch = -1
+        self.fetching = False
+        self.wanted = True
+
+
+class Reactions(NamedTuple, Generic[Place]):
+    """What the membership does for a fetcher.
+
+    Attributes:
+        fail: End the worker.
+        truncated: Open the partition again at this offset, because later offsets have other messages now.
+        refresh: Get metadata from the group's coordinator. Unlike any other broker, it is known not to be cut off.
+
+    """
+
+    fail: Callable[[WorkerError], None]
+    truncated: Callable[[Place, int], None]
+    refresh: Callable[[], Awaitable[None]]
+
+
+class Fetcher(Generic[Place]):
+    """Sends the fetches of a worker."""
+
+    def __init__(self, cluster: Cluster, counters: Counters, reactions: Reactions[Place]) -> None:
+        self._cluster = cluster
+        self._settings = cluster.settings
+        self._counters = counters
+        self._reactions = reactions
+        self._committed = self._settings["isolation_level"] == "read_committed"
+
+    async def fetch(self, node: int, wanted: dict[Source[Place], int], most_bytes: int, wait_ms: int) -> None:
+        """Fetch so many bytes of each partition. Only the first partition with records may get more, for one large batch."""
+        try:
+            epochs = {source: self._cluster.leader(source.topic_partition).epoch for source in wanted}
+            if unchecked := {one: epoch for one, epoch in epochs.items() if _needs_check(one, epoch)}:
+                await self._check_positions(node, unchecked)
+                if any(_needs_check(one, epoch) for one, epoch in unchecked.items()):
+                    self._delay([one for one, epoch in unchecked.items() if _needs_check(one, epoch)])
+                    return
+            api = FETCH_BY_NAME if any(source.uuid == ZERO_UUID for source in wanted) else FETCH
+            request = self._request(wanted, epochs, most_bytes, wait_ms)
+            version, answer = await self._cluster.ask(node, api, request, wait_ms / 1000)
+            if outside := self._receive(version, answer, epochs):
+                await self._find_positions(outside)
+        except KafkaError as error:
+            self._cluster.report(error)
+            self._delay(list(wanted))
+
+    def _request(
+        self, wanted: dict[Source[Place], int], epochs: dict[Source[Place], int], most: int, wait_ms: int
+    ) -> FetchRequest:
+        topics: dict[str, FetchTopic] = {}
+        for source, size in wanted.items():
+            name, number = source.topic_partition
+            topics.setdefault(name, FetchTopic(name, source.uuid)).partitions.append(
+                FetchPartition(number, epochs[source], source.backlog.position, partition_max_bytes=size)
+            )
+        return FetchRequest(
+            max_wait_ms=wait_ms,
+            min_bytes=min(self._settings["fetch_min_bytes"], most, sum(wanted.values())),
+            max_bytes=most,
+            isolation_level=int(self._committed),
+            topics=list(topics.values()),
+            rack_id=self._settings["client_rack"] or "",
+        )
+
+    def _receive(self, version: int, answer: Any, epochs: dict[Source[Place], int]) -> list[Source[Place]]:
+        """Add the records to the backlogs. Return the partitions whose position is outside their log."""
+        by_id = version > FETCH_BY_NAME.highest
+        asked = {
+            (one.uuid if by_id else one.topic_partition.topic, one.topic_partition.partition): one for one in epochs
+        }
+        outside, first = [], True
+        for topic in () if answer.error_code else answer.responses:
+            for data in topic.partitions:
+                source = asked.pop((topic.topic_id if by_id else topic.topic, data.partition_index), None)
+                if source is None:
+                    continue
+                if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and source.replica[0] < 0:
+                    outside.append(source)
+                elif data.error_code:
+                    self._refused(source, data.error_code)
+                else:
+                    source.checked_epoch = epochs[source]
+                    self._accept(source, data, first=first)
+                    first = first and not data.records
+        for source in asked.values():  # without an error, the client is over its quota
+            if answer.error_code:
+                self._refused(source, answer.error_code)
+            else:
+                source.answers += 1
+                source.not_before = _now() + max(answer.throttle_time_ms, self._settings["retry_backoff_ms"]) / 1000
+        return outside
+
+    def _accept(self, source: Source[Place], data: Any, *, first: bool) -> None:
+        source.answers += 1
+        source.end = data.high_watermark
+        if data.preferred_read_replica >= 0:
+            source.replica = data.preferred_read_replica, _now() + REPLICA_SECONDS
+        if not data.records:
+            return
+        backlog, before = source.backlog, source.backlog.position
+        try:
+            backlog.add(memoryview(data.records), (self._committed and data.aborted_transactions) or ())
+            if first and backlog.position == before:  # a broker always sends the first batch of an answer whole
+                raise DamagedError("its length or its offset is wrong")  # noqa: TRY301  # one handler for all damage
+        except DamagedError as error:
+            self._cluster.warn(
+                f"messages cannot be read, trying again: the batch at offset {backlog.position} of {source.partition} "
+                f"is damaged: {error}; repair the replica, or reset the group to a later offset"
+            )
+            source.not_before, source.replica = _now() + DAMAGED_SECONDS, (-1, 0.0)
+            self._cluster.stale.set()
+
+    def _refused(self, source: Source[Place], code: int) -> None:
+        text = f"{source.partition} at offset {source.backlog.position}: {describe(topic_error(code, source.topic_partition.topic))}"
+        if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            self._reactions.fail(WorkerError(f"messages cannot be read: {text}"))
+        elif code not in MOVED and code != ErrorCode.OFFSET_OUT_OF_RANGE:
+            self._cluster.warn(f"messages cannot be read, trying again: {text}")
+        self._cluster.stale.set()
+        self._delay([source])
+
+    def _delay(self, sources: Sequence[Source[Place]]) -> None:
+        for source in sources:
+            source.not_before = _now() + self._settings["retry_backoff_ms"] / 1000
+            source.replica = -1, 0.0
+
+    async def _check_positions(self, node: int, epochs: dict[Source[Place], int]) -> None:
+        """Ask a new leader whether its log has the batches that an earlier leader has sent."""
+        asked = by_topic(
+            (one.topic_partition, OffsetForLeaderPartition(one.topic_partition.partition, epoch, one.backlog.epoch))
+            for one, epoch in epochs.items()
+        )
+        request = OffsetForLeaderEpochRequest(-1, [OffsetForLeaderTopic(*topic) for topic in asked.items()])
+        try:
+            _, answer = await self._cluster.ask(node, END_OF_EPOCH, request)
+        except UnsupportedError:
+            ends = {}
+        else:
+            ends = {(topic.topic, one.partition): one for topic in answer.topics for one in topic.partitions}
+        for source, epoch in epochs.items():
+            end = ends.get(source.topic_partition)
+            if end is not None and end.error_code:
+                self._refused(source, end.error_code)
+            elif end is not None and 0 <= end.end_offset < source.backlog.position:
+                self._truncated(source, end.end_offset, f"the new leader lacks the records from {end.end_offset} on")
+            else:
+                source.checked_epoch = epoch
+
+    async def _find_positions(self, sources: Sequence[Source[Place]]) -> None:
+        """Continue partitions whose position is outside their log."""
+        self._delay(sources)
+        await self._reactions.refresh()  # a former leader that does not know of its successor has a short log, too
+        partitions = [source.topic_partition for source in sources]
+        starts, ends = (
+            await self._cluster.offsets(partitions, EARLIEST),
+            await self._cluster.offsets(partitions, LATEST),
+        )
+        reset = self._settings["auto_offset_reset"]
+        for source in sources:
+            start, end, position = (
+                starts.get(source.topic_partition),
+                ends.get(source.topic_partition),
+                source.backlog.position,
+            )
+            topic = self._cluster.topics.get(source.topic_partition.topic)
+            if start is None or end is None or start <= position <= end or topic is None or topic.uuid != source.uuid:
+                continue
+            if reset == "none":
+                outside = (
+                    f"offset {position} is outside {source.partition}, which has the offsets from {start} to {end}"
+                )
+                self._reactions.fail(WorkerError(f"{outside}, and auto_offset_reset is 'none': reset the group"))
+            elif position < start:
+                self._skip_deleted(source, start)
+            else:
+                self._truncated(source, start if reset == "earliest" else end, f"its log ends at {end}")
+
+    def _skip_deleted(self, source: Source[Place], start: int) -> None:
+        """Continue at the oldest record, also with `auto_offset_reset="latest"`, which would lose all the others as well."""
+        position = source.backlog.position
+        finished = sum(len(range(max(one.start, position), min(one.stop, start))) for one in source.known.finished)
+        if lost := start - position - finished:
+            self._counters.deleted += lost
+            log.warning(
+                "%s: the offsets %d to %d were deleted before they were read, by retention or by an operator: "
+                "up to %d messages were never processed",
+                *(source.partition, position, start - 1, lost),
+            )
+        source.backlog.skip_to(start)
+
+    def _truncated(self, source: Source[Place], offset: int, why: str) -> None:
+        if not source.partition.revoked:
+            position = source.backlog.position
+            log.warning("%s was at offset %d, but %s: continuing at %d", source.partition, position, why, offset)
+            self._reactions.truncated(source.partition, offset)
+
+
+def _needs_check(source: Source[Place], epoch: int) -> bool:
+    return source.backlog.epoch >= 0 and 0 <= source.checked_epoch < epoch
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()

@@ -1,0 +1,202 @@
+"""Reads the partitions of one assignment: decides what is fetched and what becomes a job, within the worker's memory.
+
+A quarter of `in_flight_bytes` is for fetched batches, and the rest for unfinished messages. They are separate, because batches that
+fill the memory could never become messages. In both, the partition that has waited longest comes first.
+Each priority has an equal part of both, so that the backlog of one cannot keep the messages of another out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable
+
+from aiokafka import TopicPartition
+
+from tautolog.client.protocol import LATEST
+from tautolog.worker.connections.cluster import Cluster
+from tautolog.worker.group.assigned import Assigned, Job
+from tautolog.worker.reading import fetching
+from tautolog.worker.reading.backlog import Backlog
+from tautolog.worker.reading.memory import Budget
+from tautolog.worker.store import Known
+
+log = logging.getLogger("tautolog.worker")
+
+Source = fetching.Source[Assigned]
+
+MAX_RECORDS = 10_000
+"""The maximum number of messages that become jobs at once. More would delay heartbeats."""
+FETCHES_AHEAD = 3
+"""A partition is not fetched while its backlog has this many full answers."""
+SHORT_FETCH_MS = 50
+"""The wait of a fetch that leaves out a partition of its broker. This partition cannot be fetched before the answer."""
+BUSY_SECONDS, IDLE_SECONDS = 0.02, 1.0
+"""The time until the next look at the partitions: while one waits for room or for a leader, and otherwise."""
+END_SECONDS = 1.0
+MANY_PARTITIONS, PAUSE_SECONDS = 20, 50e-6
+"""With more partitions than this, the reader pauses so long for each of them between two looks at their backlogs."""
+
+
+class Reader:
+    """Reads partitions, and calls `start` with each job that may run."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        fetcher: fetching.Fetcher[Assigned],
+        start: Callable[[Job], None],
+        in_flight: int,
+        in_flight_bytes: int,
+    ) -> None:
+        self.sources: dict[TopicPartition, Source] = {}
+        self._in_flight = in_flight
+        self._cluster = cluster
+        self._fetcher = fetcher
+        self._start = start
+        self._to_fetch: dict[Source, None] = {}
+        self._to_take: dict[Source, None] = {}
+        self._busy: set[int] = set()
+        self._fetched_limit = max(1, in_flight_bytes // 4)
+        self._messages_limit = max(1, in_flight_bytes - self._fetched_limit)
+        self._changed = asyncio.Event()
+
+    def add(self, partition: Assigned, uuid: bytes, known: Known) -> None:
+        """Begin to read a partition of the topic with this id."""
+        backlog = Backlog(partition.topic_partition, str(partition.log), partition.offsets.next)
+        source = self.sources[partition.topic_partition] = Source(partition, uuid, known, backlog)
+        self._to_fetch[source] = self._to_take[source] = None
+        self._changed.set()
+
+    def answers(self) -> dict[TopicPartition, int]:
+        """The number of answers for each partition that waits for records."""
+        return {partition: one.answers for partition, one in self.sources.items() if one.wanted}
+
+    async def run(self) -> None:
+        """Read until this is cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._follow_ends())
+            while True:
+                self._changed.clear()
+                all_fetched = self._start_fetches(tasks)
+                if not await self._take_messages():
+                    idle = all_fetched and not any(source.backlog for source in self._to_take)
+                    with contextlib.suppress(TimeoutError):
+                        async with asyncio.timeout(IDLE_SECONDS if idle else BUSY_SECONDS):
+                            await self._changed.wait()
+                elif len(self.sources) > MANY_PARTITIONS and any(source.backlog for source in self._to_take):
+                    # A look costs time for each partition. Without a pause, a full memory would cause one for each finished message.
+                    await asyncio.sleep(len(self.sources) * PAUSE_SECONDS)
+
+    async def _take_messages(self) -> bool:
+        """Let each partition with room turn a part of its backlog into jobs. Return whether one did."""
+        if not any(source.backlog for source in self._to_take):
+            return False
+        budgets = self._budgets(self._messages_limit, _memory)
+        count, progress = self._cluster.settings["max_poll_records"] or MAX_RECORDS, False
+        for source in list(self._to_take):
+            partition, backlog, before = source.partition, source.backlog, _memory(source)
+            if not backlog or not partition.has_room(self._in_flight):
+                continue
+            budget = budgets[partition.subscription.priority]
+            room = room_to_open = budget.room(before)
+            if backlog.open_bytes:  # its memory is free only when it was read to its end
+                room = max(room, budget.reserved - (before - backlog.open_bytes))
+            if room <= 0:
+                continue
+            self._accept(source, min(count, MAX_RECORDS), room, room_to_open)
+            budget.grow(before, _memory(source))
+            self._to_take[source] = self._to_take.pop(source)
+            progress = True
+            await asyncio.sleep(0)
+        return progress
+
+    def _budgets(self, limit: int, used: Callable[[Source], int]) -> dict[int, Budget]:
+        """The budget of each priority."""
+        levels: dict[int, list[int]] = {}
+        for source in self._to_take:
+            levels.setdefault(source.partition.subscription.priority, []).append(used(source))
+        return {priority: Budget(max(1, limit // len(levels)), sizes) for priority, sizes in levels.items()}
+
+    def _accept(self, source: Source, count: int, room: int, room_to_open: int) -> None:
+        partition = source.partition
+        messages, sizes, unreadable = source.backlog.take(count, room, room_to_open)
+        partition.offsets.weigh(sizes)
+        jobs = partition.accept_messages(messages) if messages else []
+        if unreadable:
+            log.error("%s; a dead letter stands for it", unreadable[1])
+            jobs += partition.accept_unreadable(*unreadable)
+        partition.offsets.skip_to(source.backlog.taken)
+        for job in jobs:
+            self._start(job)
+
+    def _start_fetches(self, tasks: asyncio.TaskGroup) -> bool:
+        """Send a fetch to each broker that has none. Return whether no partition is left out."""
+        settings, now = self._cluster.settings, asyncio.get_running_loop().time()
+        for_batches = self._budgets(self._fetched_limit, lambda source: source.backlog.fetched_bytes)
+        for_messages = self._budgets(self._messages_limit, _memory)
+        size = max(1, settings["max_partition_fetch_bytes"])
+        wanted: dict[int, dict[Source, int]] = {}
+        left_out = set()
+        for source in self._to_fetch:
+            if source.fetching or source.partition.revoked:
+                continue
+            node, fetched = self._node(source, now), source.backlog.fetched_bytes
+            priority = source.partition.subscription.priority
+            budget, messages = for_batches[priority], for_messages[priority]
+            # A partition whose messages do not finish would keep a large batch for long, and many of them all the memory.
+            moving = source.partition.has_room(self._in_flight) and messages.room(_memory(source)) > 0
+            room = 0 if fetched >= FETCHES_AHEAD * size else budget.room(fetched) if moving else budget.shared
+            # Small fetches would mostly bring the beginning of a batch, so a partition with a backlog waits for more room.
+            source.wanted = room >= min(size, budget.reserved // 2 + 1) if fetched else room > 0
+            if source.wanted and node >= 0 and node not in self._busy and now >= source.not_before:
+                wanted.setdefault(node, {})[source] = min(size, room)
+            else:
+                left_out.add(node)
+        for node, sizes in wanted.items():
+            free = sum(for_batches[one].free for one in {source.partition.subscription.priority for source in sizes})
+            most_bytes = max(1, min(settings["fetch_max_bytes"], free // (2 * len(wanted.keys() | self._busy))))
+            wait_ms = int(settings["fetch_max_wait_ms"])
+            self._busy.add(node)
+            for source in sizes:
+                source.fetching = True
+            tasks.create_task(
+                self._fetch(node, sizes, most_bytes, min(wait_ms, SHORT_FETCH_MS) if node in left_out else wait_ms)
+            )
+        return not left_out
+
+    def _node(self, source: Source, now: float) -> int:
+        """The broker that serves a partition, or -1."""
+        topic = self._cluster.topics.get(source.topic_partition.topic)
+        if topic is None or topic.uuid != source.uuid:
+            return -1
+        if now >= source.replica[1]:
+            source.replica = -1, 0.0
+        node = source.replica[0] if source.replica[0] >= 0 else self._cluster.leader(source.topic_partition).node
+        if node < 0:
+            self._cluster.stale.set()
+        return node
+
+    async def _fetch(self, node: int, sizes: dict[Source, int], most_bytes: int, wait_ms: int) -> None:
+        positions = [source.backlog.position for source in sizes]
+        await self._fetcher.fetch(node, sizes, most_bytes, wait_ms)
+        for source, position in zip(sizes, positions, strict=True):
+            source.fetching = False
+            if source.backlog.position != position:
+                self._to_fetch[source] = self._to_fetch.pop(source)
+        self._busy.discard(node)
+        self._changed.set()
+
+    async def _follow_ends(self) -> None:
+        """Ask for the ends of the partitions that are not fetched, so that their lag is true while it grows."""
+        while True:
+            await asyncio.sleep(END_SECONDS)
+            paused = [partition for partition, source in self.sources.items() if not source.fetching]
+            for partition, end in (await self._cluster.offsets(paused, LATEST)).items():
+                self.sources[partition].end = end
+
+
+def _memory(source: Source) -> int:
+    partition = source.partition
+    return partition.offsets.unfinished_bytes + partition.outbox_bytes + source.backlog.open_bytes

@@ -1,0 +1,355 @@
+"""`Worker.send`: makes a record of its arguments, and gives it to the current run or to Kafka.
+
+All work that decides whether a record is sent happens in the call, and none in the `await`. So a plain function can send, and a
+forgotten `await` loses nothing. `docs/how-to/send-from-a-worker.md` describes the guarantees.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import os
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Container, Coroutine, Generator, Iterable, Mapping, Sequence
+from contextvars import Context
+from datetime import timedelta
+from functools import partial
+from hashlib import blake2b
+from typing import Any, ClassVar
+from weakref import WeakValueDictionary
+
+from tautolog.worker.errors import SendError
+from tautolog.worker.handling.dead_letters import ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER, fingerprint, reason
+from tautolog.worker.handling.times import DELIVER_AT
+from tautolog.worker.message import CURRENT_RUN, Message, Record, checked_record
+from tautolog.worker.monitoring import tracing
+from tautolog.worker.sending import background
+from tautolog.worker.sending.delivering import Sender
+
+log = logging.getLogger("tautolog.worker")
+
+LONGEST_DELAY = 1000 * 365 * 86400.0
+BURST_RECORDS = 500
+OUTLIVED = (
+    "the run of the handler that started this task or thread has ended, so its message cannot wait for this record: "
+    "wait for the task in the handler, or create it with context=contextvars.Context()"
+)
+NOT_OF_RUN = (
+    "with processes=, only the handler's own thread can send, and only with the worker that has the handler "
+    "when its module is imported"
+)
+
+Answer = asyncio.Future[BaseException | None]
+GivenHeaders = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
+
+
+def record_of(
+    topic: str,
+    value: object,
+    key: bytes | str | None,
+    headers: GivenHeaders,
+    delay: float | timedelta | None,
+    now: float,
+) -> Record:
+    """The record for the arguments of `Worker.send`, at the time `now` in milliseconds. Raises `TypeError` and `ValueError`."""
+    given = headers.items() if isinstance(headers, Mapping) else headers
+    pairs = [(name, content.encode() if isinstance(content, str) else content) for name, content in given]
+    if delay is not None:
+        seconds: object = delay.total_seconds() if isinstance(delay, timedelta) else delay
+        if not isinstance(seconds, int | float) or not -math.inf < seconds < LONGEST_DELAY:
+            raise ValueError(f"delay={delay!r}: give a number of seconds or a timedelta")
+        due_ms = math.ceil(now + max(seconds, 0) * 1000)
+        pairs = [*(one for one in pairs if one[0] != DELIVER_AT), (DELIVER_AT, b"%d" % due_ms)]
+    return checked_record(topic, value, key, pairs, None)
+
+
+def add_ids(records: Sequence[Record], group: str, causes: Sequence[Message]) -> None:
+    """Give each record an id that is the same when a later run of these messages sends the same record.
+
+    The id depends on the content, because a run that sends something else may be the one whose effect is committed. An id that the
+    handler has chosen stays. One that it has only copied from its message does not.
+    """
+    first, last = causes[0], causes[-1]
+    cause = "\0".join([group, first.topic, *(part for one in (first, last) for part in (one.id, fingerprint(one)))])
+    copied = [content for one in causes for name, content in one.headers if name == ID_HEADER]
+    seen = Counter[bytes]()
+    for record in records:
+        headers = record.fields["headers"]
+        if any(name == ID_HEADER and content not in copied for name, content in headers):
+            continue
+        digest = blake2b(digest_size=16)
+        texts = (text.encode(errors="surrogatepass") for text in (cause, record.topic))
+        for part in (*texts, record.fields["key"], record.fields["value"]):
+            digest.update(b"-" if part is None else b"%d:%b" % (len(part), part))
+        content = digest.hexdigest().encode()
+        seen[content] += 1
+        record.fields["headers"] = [
+            *(one for one in headers if one[0] not in {ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER}),
+            (ID_HEADER, b"%b-%d" % (content, seen[content])),
+            (ID_TOPIC_HEADER, record.topic.encode()),
+        ]
+
+
+def remove_copied_ids(records: Sequence[Record], own_topic: str, causes: Sequence[Message]) -> None:
+    """For "transactional": a record that carries an id back to the topic of this id would be skipped there as a repetition."""
+    if not records:
+        return
+    of_ids = {content for one in causes for name, content in one.headers if name == ID_TOPIC_HEADER}
+    for record in records:
+        if record.topic == own_topic or (of_ids and record.topic.encode() in of_ids):
+            record.fields["headers"] = [one for one in record.fields["headers"] if one[0] != ID_HEADER]
+
+
+class Sent(Coroutine[Any, Any, None]):
+    """The result of `Worker.send`. It works wherever a coroutine does, but nobody has to await it."""
+
+    __slots__ = ("_answer", "_steps", "awaited", "forgotten")
+
+    def __init__(self, answer: Answer | None = None) -> None:
+        self.awaited = False
+        self.forgotten = True  # nobody has begun to wait, so nobody would get an error
+        self._answer = answer
+        self._steps = self._wait()
+
+    def _wait(self) -> Generator[Any, Any, None]:
+        if self._answer is not None:
+            self.awaited, self.forgotten = True, False
+            try:
+                error = yield from asyncio.shield(self._answer).__await__()
+            except asyncio.CancelledError:
+                self.awaited = False
+                raise
+            if error is not None:
+                raise error.with_traceback(None) if isinstance(error, SendError) else error  # many calls may share it
+
+    def __await__(self) -> Generator[Any, Any, None]:
+        return self._wait()
+
+    def send(self, value: Any) -> Any:
+        """A step of the coroutine."""
+        return self._steps.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        """A step of the coroutine."""
+        return self._steps.throw(*error)
+
+    def close(self) -> None:
+        """Stop waiting. The record is still sent."""
+        self._steps.close()
+
+
+class _Burst:
+    """The records for one topic from one pass of the event loop. They share a delivery, which costs much more than a record.
+
+    Each record still has its own answer.
+    """
+
+    def __init__(self, topic: str, seconds: float) -> None:
+        self.topic = topic
+        self.seconds = seconds
+        self.deadline = asyncio.get_running_loop().time() + seconds
+        self._sealed = False
+        self._waiting: dict[int, tuple[Record, Answer, Sent, Any]] = {}
+        """By the identity of the record, because two may be equal. The last part is its span."""
+
+    @property
+    def has_room(self) -> bool:
+        return not self._sealed and len(self._waiting) < BURST_RECORDS
+
+    def add(self, record: Record) -> Sent:
+        answer: Answer = asyncio.get_running_loop().create_future()
+        sent = Sent(answer)
+        self._waiting[id(record)] = record, answer, sent, tracing.begin_record("send", record.topic, record.fields)
+        return sent
+
+    def seal(self) -> list[Record]:
+        """Take no more records, and return those that there are."""
+        self._sealed = True
+        return [record for record, *_ in self._waiting.values()]
+
+    def settle(self, record: Record, error: BaseException | None) -> None:
+        if id(record) in self._waiting:  # an acknowledgement may come after the timeout
+            self._answer([record], error)
+
+    def end(self, error: BaseException | None) -> None:
+        self._answer(self.seal(), error)
+
+    def interrupt(self) -> bool:
+        """End the wait of those who wait. Return whether other records are left."""
+        waited_for = [record for record, _, sent, _ in self._waiting.values() if not sent.forgotten]
+        self._answer(waited_for, asyncio.CancelledError())
+        return bool(self._waiting)
+
+    def _answer(self, records: list[Record], error: BaseException | None) -> None:
+        unheard = 0
+        for record in records:
+            _, answer, sent, span = self._waiting.pop(id(record))
+            answer.set_result(error)
+            unheard += not sent.awaited
+            if span:
+                if error is not None:
+                    tracing.mark_failed(span, error, reason(error))
+                span.end()
+        if records and isinstance(error, asyncio.CancelledError):
+            _report(
+                f"a record for topic {self.topic} may be lost: the event loop ended before Kafka's answer", len(records)
+            )
+        elif unheard and error is not None:
+            _report(f"worker.send has failed, and nobody awaits it: {error}", unheard)
+
+
+def _report(problem: str, records: int) -> None:
+    log.error("%s%s", problem, f"; the same holds for {records - 1} more" if records > 1 else "")
+
+
+class _InLoop:
+    """The sender of one event loop, and the records that it writes for callers outside of handlers."""
+
+    def __init__(self, sender: Sender) -> None:
+        self.sender = sender
+        self.writing: set[asyncio.Task[None]] = set()
+        self.keeper: asyncio.Task[None]
+        self._bursts: dict[str, _Burst] = {}
+        self._open: dict[_Burst, None] = {}  # those with unanswered records, in the order of the calls
+        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    def start(self, record: Record, seconds: float) -> Sent:
+        burst = self._bursts.get(record.topic)
+        if burst is None or not burst.has_room:
+            burst = self._bursts[record.topic] = _Burst(record.topic, seconds)
+            self._begin(burst)
+        return burst.add(record)
+
+    async def end(self, new_sender: Callable[[], Sender]) -> None:
+        """Close the connections. If the end of the loop has cancelled the write of records that nobody awaits, write them now."""
+        try:
+            if self.writing:
+                await asyncio.wait(self.writing)
+            await self.sender.close()
+            if self._open:
+                self.sender = new_sender()  # the tasks of the old producers were cancelled, too
+                for burst in list(self._open):
+                    self._begin(burst)
+                await asyncio.wait(self.writing)
+                await self.sender.close()
+        finally:
+            for burst in self._open:
+                burst.end(asyncio.CancelledError())
+
+    def _begin(self, burst: _Burst) -> None:
+        task = asyncio.ensure_future(self._write(burst))
+        self._open[burst] = None
+        self.writing.add(task)
+        task.add_done_callback(partial(self._ended, burst))
+
+    async def _write(self, burst: _Burst) -> None:
+        turn = self._turns.setdefault(burst.topic, asyncio.Lock())
+        try:
+            async with asyncio.timeout_at(burst.deadline):
+                await self.sender.deliver(burst.seal(), turn, burst.settle)
+        except TimeoutError:
+            raise SendError(
+                f"a record for topic {burst.topic} was not acknowledged within {burst.seconds:g} s, "
+                f"and may still be written: {self.sender.problem}"
+            ) from None
+
+    def _ended(self, burst: _Burst, task: asyncio.Task[None]) -> None:
+        self.writing.discard(task)
+        if self._bursts.get(burst.topic) is burst:
+            del self._bursts[burst.topic]
+        if not task.cancelled():
+            burst.end(task.exception())
+        elif burst.interrupt():
+            return
+        del self._open[burst]
+
+
+class Outgoing:
+    """The records that one `Worker` sends. It connects with the first record, from any thread and any event loop.
+
+    `new_sender` is called once in each event loop. `timeout` returns the seconds that a caller outside of handlers waits.
+    `clock_ms` returns the time from which delays count.
+    By `group` and `topics`, a process of `pool.py` recognises its own copy of the worker.
+    """
+
+    only_in_runs: ClassVar[bool] = False
+    """Set in a process of `pool.py`. It does not know the cluster, which the command line may have chosen."""
+
+    def __init__(
+        self,
+        new_sender: Callable[[], Sender],
+        timeout: Callable[[], float],
+        clock_ms: Callable[[], float] = lambda: time.time() * 1000,
+    ) -> None:
+        self.clock_ms = clock_ms
+        self._new_sender = new_sender
+        self._timeout = timeout
+        self.group = ""
+        self.topics: Container[str] = ()
+        self._loops: dict[asyncio.AbstractEventLoop, _InLoop] = {}
+
+    def send(self, record: Record) -> Sent:
+        """Add the record to the current run. Outside of runs, begin to write it; without an event loop, wait for the answer."""
+        outbox = CURRENT_RUN.get()
+        if outbox is not None and outbox.is_for(self):
+            if not outbox.add(record):
+                raise SendError(OUTLIVED)
+            return Sent()
+        if self.only_in_runs:
+            raise SendError(NOT_OF_RUN)
+        if not background.caller_is_in_loop():
+            background.wait_for(self._write(record))
+            return Sent()
+        return self._here().start(record, self._timeout())
+
+    async def deliver(self, records: Sequence[Record]) -> None:
+        """Write the records of a run, however long Kafka is away. Raises `SendError`."""
+        await self._here().sender.deliver(records)
+
+    @contextlib.asynccontextmanager
+    async def closing(self) -> AsyncIterator[None]:
+        """After the block, wait for the records that are under way in this event loop, and close its connections."""
+        loop = asyncio.get_running_loop()
+        try:
+            yield
+        finally:
+            if here := self._loops.pop(loop, None):
+                try:
+                    await here.end(self._new_sender)
+                finally:
+                    here.keeper.cancel()
+
+    async def _write(self, record: Record) -> None:
+        await self._here().start(record, self._timeout())
+
+    def _here(self) -> _InLoop:
+        loop = asyncio.get_running_loop()
+        if (here := self._loops.get(loop)) is None:
+            for closed in [one for one in list(self._loops) if one.is_closed()]:
+                self._loops.pop(closed, None)
+            here = self._loops[loop] = _InLoop(self._new_sender())
+            keeping = self._keep(loop, here)
+            keeping.send(None)  # into its `try`, because `sys.exit` cancels a new task before its first step
+            here.keeper = loop.create_task(keeping, context=Context())
+        return here
+
+    async def _keep(self, loop: asyncio.AbstractEventLoop, here: _InLoop) -> None:
+        """End the work of a program that never calls `run`: `asyncio.run` cancels this task at its end, and waits for it."""
+        try:
+            await asyncio.sleep(0)
+            await asyncio.Event().wait()
+        except asyncio.CancelledError:
+            if self._loops.get(loop) is here:
+                del self._loops[loop]
+                await here.end(self._new_sender)
+            else:  # `closing` has taken it, and may have been interrupted
+                await here.sender.close()
+            raise
+
+
+if hasattr(os, "register_at_fork"):
+    # A child of a handler would add its records to a copy of the run, which nobody writes.
+    os.register_at_fork(after_in_child=lambda: CURRENT_RUN.set(None))

@@ -1,0 +1,342 @@
+"""The guarantee "transactional": the records that handlers send are committed in one transaction with the offset of their messages.
+
+If Kafka refuses a record, for example because it is too large, its message becomes a dead letter. A batch is split first,
+unless the record names its message.
+A dead letter that Kafka refuses gets a smaller form. If only several records together are too large, they are sent one by one.
+If a topic takes no record now, only the partitions with records for it pause (`pauses.py`).
+
+Each partition has its own transactional producer, because its id fences earlier owners: when a worker opens the partition, Kafka
+aborts the open transaction of the worker before it, and refuses its later ones. After that, the committed offset cannot change.
+
+The records of a handler wait until all earlier messages of the partition are finished. So the committed offset is enough to know
+which records were written.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from itertools import chain, repeat
+
+from aiokafka import AIOKafkaProducer, TopicPartition
+from aiokafka.errors import (
+    KafkaError,
+    MessageSizeTooLargeError,
+    ProducerFenced,
+    TopicAuthorizationFailedError,
+    UnknownError,
+    UnknownTopicOrPartitionError,
+)
+from aiokafka.structs import OffsetAndMetadata
+
+from tautolog.common import descriptors
+from tautolog.worker.connections import kafka
+from tautolog.worker.connections.refusals import DENIED, describe
+from tautolog.worker.group.assigned import Assigned
+from tautolog.worker.group.pauses import FIRST_DELAY, LONGEST_DELAY, Evidence, Pause
+from tautolog.worker.handling.dead_letters import UNKNOWN_SECONDS, UNKNOWN_TRIES, may_be_refusal, one_line
+from tautolog.worker.message import Record
+from tautolog.worker.store import DeadLetter, Form, Progress
+from tautolog.worker.store.retrying import RetryingStore
+
+log = logging.getLogger("tautolog.worker")
+
+TRANSACTION_SECONDS = 60.0
+"""Kafka aborts a transaction after this time."""
+FAILED = (KafkaError, TimeoutError, AssertionError)
+"""Errors of a failed transaction. aiokafka asserts that a partition exists."""
+CONNECTIONS = 3
+"""The usual connections of a producer: to its two coordinators, and to a leader."""
+SLOW_SECONDS = 1.0
+"""How long a save waits for a transaction."""
+ANSWER_SECONDS = 2.0
+"""How long a failed transaction waits for the answers to its other records."""
+
+Records = Sequence[tuple[int, Record]]
+"""The records of a transaction, with the offsets of their messages."""
+
+
+class Transactions:
+    """The transactions of one worker. `failed` is called with a partition and the reason if its transaction cannot be committed.
+
+    `refused` is called instead if the cause was a record, and the next transaction will not have it.
+    `start_producer` returns the started producer of a partition. `warn` logs a problem that lasts.
+    `unbatched` has the topics that refuse the producer's batches. The caller keeps it for the next membership.
+
+    Attributes:
+        paused: The partitions that wait for a topic.
+
+    """
+
+    def __init__(
+        self,
+        group: str,
+        start_producer: Callable[[TopicPartition], Awaitable[AIOKafkaProducer]],
+        store: RetryingStore,
+        failed: Callable[[Assigned, str], None],
+        refused: Callable[[Assigned], None],
+        unbatched: set[str],
+        evidence: Evidence,
+        warn: Callable[[str], None],
+    ) -> None:
+        self.paused: dict[Assigned, Pause] = {}
+        self._running: dict[Assigned, asyncio.Task[None]] = {}
+        self._evidence = evidence
+        self._warn = warn
+        self._unbatched = unbatched
+        self._group = group
+        self._start_producer = start_producer
+        self._store = store
+        self._failed = failed
+        self._refused = refused
+        self._warned = False
+        self._producers: dict[TopicPartition, AIOKafkaProducer] = {}
+
+    async def open(self, partitions: Collection[TopicPartition]) -> None:
+        """Fence the earlier owners of these partitions."""
+        new = [partition for partition in partitions if partition not in self._producers]
+        count, limit = len(self._producers) + len(new), descriptors.raise_limit()
+        if count * CONNECTIONS > limit and not self._warned:  # aiokafka would try to connect for ever, and say nothing
+            self._warned = True
+            log.warning(
+                "%d partitions need about %d connections, but this process may open only %d files: "
+                "raise `ulimit -Hn`, or run more processes",
+                count,
+                count * CONNECTIONS,
+                limit,
+            )
+        for error in await asyncio.gather(*map(self._open, new), return_exceptions=True):
+            if error is not None:
+                raise error
+
+    async def _open(self, partition: TopicPartition) -> None:
+        self._producers[partition] = await self._start_producer(partition)
+
+    async def close(self) -> None:
+        """Close the producers. The next owner of a partition aborts its open transaction."""
+        running = list(self._running.values())
+        self._running.clear()
+        for task in running:
+            task.cancel()
+        await asyncio.gather(*running, return_exceptions=True)
+        producers = list(self._producers.values())
+        self._producers.clear()
+        self.paused.clear()
+        await asyncio.gather(*(kafka.close(producer.stop) for producer in producers))
+
+    async def commit(self, offsets: Mapping[Assigned, int]) -> bool:
+        """Write the records of all messages below these offsets, and commit the offsets. Return whether this is done.
+
+        A slow transaction continues after the call, so that it holds up no other partition. A revoked partition has no later call.
+        """
+        await asyncio.gather(*(self._commit_in_time(partition, offset) for partition, offset in offsets.items()))
+        return all(partition.committed >= offset for partition, offset in offsets.items())
+
+    async def _commit_in_time(self, partition: Assigned, offset: int) -> None:
+        if task := self._running.get(partition):
+            if partition.revoked and partition not in self.paused:
+                await asyncio.wait([task])
+            if not task.done():
+                return
+            self._collect(partition, task)
+        pause = self.paused.get(partition)
+        if pause and (partition.revoked or asyncio.get_running_loop().time() < pause.until):
+            return
+        if not partition.lost and offset > partition.committed:
+            task = self._running[partition] = asyncio.create_task(self._commit(partition, offset))
+            await asyncio.wait([task], timeout=None if partition.revoked else 0 if pause else SLOW_SECONDS)
+            if task.done():
+                self._collect(partition, task)
+
+    def _collect(self, partition: Assigned, task: asyncio.Task[None]) -> None:
+        """Raise the error of a finished transaction. If `close` has cancelled it, that must not cancel the task that saves."""
+        self._running.pop(partition, None)
+        if not task.cancelled():
+            task.result()
+
+    async def _commit(self, partition: Assigned, offset: int) -> None:
+        producer = self._producers[partition.topic_partition]
+        records = partition.take_records(offset)
+        if partition.before_commit:
+            partition.before_commit(records)
+        # The topics that have failed come first, because an open transaction holds up the readers of each topic in it.
+        doubtful = pause.topics if (pause := self.paused.get(partition)) else frozenset()
+        if doubtful:
+            records.sort(key=lambda one: one[1].topic not in doubtful)
+        first = sum(one.topic in doubtful for _, one in records) if doubtful else -1
+        sent: list[asyncio.Future[object]] = []
+        try:
+            async with asyncio.timeout(TRANSACTION_SECONDS):
+                if first > 0:
+                    await self._evidence.check_leaders([one for _, one in records[:first]])
+                await _check_destinations(producer, records)
+                await producer.begin_transaction()
+                for _, one in records:
+                    if len(sent) == first:
+                        await asyncio.gather(*sent)
+                    sent.append(await producer.send(one.topic, **one.fields))
+                    if one.topic in self._unbatched:
+                        await sent[-1]
+                await asyncio.gather(*sent)  # aiokafka commits the transaction even if a record was refused
+                committed = {partition.topic_partition: OffsetAndMetadata(offset, partition.mark)}
+                await producer.send_offsets_to_transaction(committed, self._group)
+                await producer.commit_transaction()
+        except FAILED as error:
+            await self._recover(partition, records, error, await _outcomes(sent))
+            return
+        partition.committed = offset
+        if self.paused.pop(partition, None):
+            log.warning("%s continues", partition)
+
+    async def _pause(
+        self, partition: Assigned, records: Records, cause: BaseException, outcomes: Sequence[BaseException | None]
+    ) -> bool:
+        """Keep the records for a later transaction if a topic is the cause of the failure. Return whether it is."""
+        judged = list(zip(records, outcomes, strict=False))
+        unwritten = [one for (_, one), outcome in judged if outcome] or [one for _, one in records[len(judged) :]]
+        topics, last = frozenset(one.topic for one in unwritten), self.paused.get(partition)
+        if last and not judged:  # it has failed before its first record, so it says nothing about the other topics
+            topics = topics & last.topics or topics
+        fenced = any(isinstance(one, ProducerFenced) for one in (cause, *outcomes))
+        if not topics or fenced or (isinstance(cause, DENIED) and not isinstance(cause, TopicAuthorizationFailedError)):
+            return False
+        try:
+            async with asyncio.timeout(TRANSACTION_SECONDS):
+                await self._evidence.reach_leaders(topics)
+                await self._reopen(partition.topic_partition)
+                # This comes after the fence, because another worker may have had the partition meanwhile.
+                if not await self._evidence.is_unchanged(partition):
+                    return False
+        except FAILED:
+            return False
+        partition.put_back(records)
+        why = f"{partition} is paused until {', '.join(sorted(topics))} can be written: {describe(cause)}"
+        delay = min(2 * last.delay, LONGEST_DELAY) if last else FIRST_DELAY
+        self.paused[partition] = Pause(topics, why, delay, asyncio.get_running_loop().time() + delay)
+        self._warn(why)
+        return True
+
+    async def _recover(
+        self, partition: Assigned, records: Records, error: BaseException, outcomes: Sequence[BaseException | None]
+    ) -> None:
+        """End the work on a partition whose transaction has failed. `outcomes` belong to the first records."""
+        # A denied or refused record also makes others fail, with errors that name no cause.
+        causes = [one for one in (error, *outcomes) if one and (isinstance(one, DENIED) or may_be_refusal(one))]
+        cause = next((one for one in causes if isinstance(one, DENIED)), causes[0] if causes else error)
+        if may_be_refusal(cause):
+            decided: set[int] = set()
+            with contextlib.suppress(*FAILED):  # then the next transaction finds the record
+                async with asyncio.timeout(TRANSACTION_SECONDS):
+                    await self._give_up_refused(partition, records, outcomes, decided)
+                if not decided and self._stop_batching(records, outcomes):
+                    self._refused(partition)
+                    return
+            if decided:
+                self._refused(partition)
+                return
+        if await self._pause(partition, records, cause, outcomes):
+            return
+        self._failed(partition, f"the transaction of {partition} failed: {describe(cause)}")
+
+    def _stop_batching(self, records: Records, outcomes: Sequence[BaseException | None]) -> bool:
+        """Note the topics that have refused a batch as too large, although they accept each of its records. Return whether one is new."""
+        before = len(self._unbatched)
+        for (_, record), error in zip(records, outcomes, strict=False):
+            if isinstance(error, MessageSizeTooLargeError) and record.topic not in self._unbatched:
+                self._unbatched.add(record.topic)
+                log.warning(
+                    "topic %s refuses batches as too large, so its records are sent one by one: "
+                    "set max_batch_size below its max.message.bytes",
+                    record.topic,
+                )
+        return len(self._unbatched) > before
+
+    async def _give_up_refused(
+        self, partition: Assigned, records: Records, outcomes: Sequence[BaseException | None], decided: set[int]
+    ) -> None:
+        """Find the records that Kafka refuses, store what the next owner does with their messages, and add these to `decided`.
+
+        The records are sent one by one, because Kafka refuses a batch as a whole. The next owner aborts their transaction.
+        One that Kafka has not judged is left out if it has taken a larger one of its kind. At worst the next transaction finds it.
+        """
+        producer: AIOKafkaProducer | None = None
+        largest: dict[tuple[str, bool], int] = {}
+        for (last, record), outcome in zip(records, chain(outcomes, repeat(TimeoutError())), strict=False):
+            kind, size = (record.topic, record.fields.get("key") is None), record.size
+            offset = record.batch[0] if len(record.batch) == 1 else last
+            if offset in decided or (outcome and not may_be_refusal(outcome) and size <= largest.get(kind, -1)):
+                continue
+            error = None
+            for tries in range(1, UNKNOWN_TRIES + 1 if outcome else 0):
+                producer = producer or await self._begin_anew(partition.topic_partition)
+                if not (error := await _refusal(producer, record)):
+                    break
+                producer = None  # its sequence numbers have a gap
+                if not isinstance(error, UnknownError) or tries == UNKNOWN_TRIES:
+                    break
+                await asyncio.sleep(UNKNOWN_SECONDS)
+            if error is None:
+                largest[kind] = max(size, largest.get(kind, -1))
+            elif record.letter and record.letter.form == Form.PLACE_ONLY:
+                raise error  # it has no smaller form
+            else:
+                await self._store.save(_after_refusal(partition, offset, record, error), partition.held)
+                decided.add(offset)
+
+    async def _reopen(self, partition: TopicPartition) -> None:
+        """Replace the producer, which aborts its transaction."""
+        if partition in self._producers:
+            await kafka.close(self._producers.pop(partition).stop)
+        await self._open(partition)
+
+    async def _begin_anew(self, partition: TopicPartition) -> AIOKafkaProducer:
+        await self._reopen(partition)
+        await self._producers[partition].begin_transaction()
+        return self._producers[partition]
+
+
+async def _outcomes(sent: Sequence[asyncio.Future[object]]) -> list[BaseException | None]:
+    """The error of each sent record, or None if Kafka has taken it."""
+    if waiting := [answer for answer in sent if not answer.done()]:
+        await asyncio.wait(waiting, timeout=ANSWER_SECONDS)
+    return [answer.exception() if answer.done() and not answer.cancelled() else TimeoutError() for answer in sent]
+
+
+async def _refusal(producer: AIOKafkaProducer, record: Record) -> KafkaError | None:
+    try:
+        await producer.send_and_wait(record.topic, **record.fields)
+    except KafkaError as error:
+        if not may_be_refusal(error):
+            raise
+        return error
+    return None
+
+
+def _after_refusal(partition: Assigned, offset: int, record: Record, error: KafkaError) -> Progress:
+    if len(record.batch) > 1:  # messages with a failed run are resumed one by one
+        return Progress(attempts={partition.log: dict.fromkeys(record.batch, 1)})
+    place = f"{partition} offset {offset}"
+    if record.letter:
+        log.warning("the dead letter of %s is made smaller: %s", place, describe(error))
+        return Progress(dead={partition.log: {offset: record.letter.smaller()}})
+    why = describe(error)
+    if isinstance(error, MessageSizeTooLargeError):
+        why += "; raise its max.message.bytes"
+    elif record.fields.get("key") is None:
+        why += "; it has no key, which a compacted topic needs"
+    why = one_line(f"topic {record.topic} refuses a record of {record.size} bytes: {why}")
+    log.error("%s is a dead letter: %s", place, why)
+    return Progress(dead={partition.log: {offset: DeadLetter(partition.subscription.dead_letter, 1, why)}})
+
+
+async def _check_destinations(producer: AIOKafkaProducer, records: Records) -> None:
+    """Fail if a topic or a partition is missing. In an open transaction, this wait would stop the readers of the other topics."""
+    for topic, index in dict.fromkeys((one.topic, one.fields.get("partition")) for _, one in records):
+        try:
+            partitions = await producer.partitions_for(topic)
+        except UnknownTopicOrPartitionError as error:
+            raise KafkaError(f"topic {topic} was not found") from error
+        if index is not None and index not in partitions:
+            raise KafkaError(f"topic {topic} has no partition {index}")

@@ -1,0 +1,116 @@
+"""A consumer group of KIP-848 behaves like the model `groups-848`. Without a protection it does not."""
+
+from itertools import count
+
+import attrs
+import pytest
+
+from support import sim_lab
+from support.consumer_members import ConsumerMember, settle
+from support.traces import validated
+from tautolog.campaign.profiles import PROFILES
+from tautolog.campaign.run import run_seed
+from tautolog.core.broker import Broker
+from tautolog.core.runtime.protections import Protection
+from tautolog.invariants.refinement.traces import Traces
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.sim.clients.admin import Admin
+from tautolog.sim.clients.link import Destination
+
+KEYS = {"consumer_group_heartbeat": 68, "offset_commit": 8, "find_coordinator": 10}
+SETTINGS = {"group.consumer.assignment.interval.ms": "0"}
+
+
+class Group:
+    """One broker, and the members a, b and c of one group. Each sends a heartbeat when a test says so."""
+
+    def __init__(self, monkeypatch, without):
+        self.traces = Traces(count().__next__, Broker, "orders")
+        monkeypatch.setattr(sim_lab, "Broker", self.traces.make_broker)
+        self.lab = sim_lab.Lab(partitions=2, without=without, **SETTINGS)
+        self.client = self.lab.client("members", Admin)
+        self.ask("find_coordinator", 4, FindCoordinatorRequest(coordinator_keys=["g"]))  # creates the internal topic
+        self.members = [ConsumerMember(self, name, "orders") for name in "abc"]
+        assert self.lab.until(lambda: self.members[0].beat().error_code == 0)
+        self.members[0].commit(1, 0, 1, topic="orders")
+
+    def ask(self, api, version, body):
+        """Send a request and return its answer."""
+        address, answers = Destination(sim_lab.BROKER, 9092), []
+        self.client.act(
+            lambda _: self.client.node.call(address, KEYS[api], lambda _: body, answers.append, highest=version)
+        )
+        assert self.lab.until(lambda: answers)
+        return answers[0]
+
+    def validated(self):
+        return validated(self.traces.files()["groups-848"].decode().splitlines())
+
+
+def second_member(group):
+    group.members[1].beat()
+
+
+def given_back(group):
+    """The coordinator takes a partition away and gives it back. Then another member joins."""
+    first, second, third = group.members
+    second.beat()
+    first.beat()
+    second.request(-1)
+    first.beat()
+    third.beat()
+
+
+def late_commit(group):
+    """A member commits an offset of a partition that it has lost, with its current epoch."""
+    first, second, _ = group.members
+    settle(first, second)
+    (lost,) = second.indexes()
+    first.commit(2, lost, topic="orders")
+
+
+def old_commit(group):
+    """The same with an old epoch."""
+    first, second, _ = group.members
+    old = first.epoch
+    settle(first, second)
+    (lost,) = second.indexes()
+    first.commit(2, lost, topic="orders", epoch=old)
+
+
+WRONG_STEPS = {
+    Protection.KIP_848_WITHHOLD_UNRELEASED: (second_member, "after advance_member_epoch, given of [1] cannot be"),
+    Protection.KAFKA_16147_PARTITION_EPOCH: (given_back, "after advance_member_epoch, given of [2] cannot be"),
+    Protection.KIP_1251_ASSIGNMENT_EPOCH: (late_commit, "commit_offset(owner=0, "),
+    Protection.MEMBER_EPOCH_FENCE: (old_commit, "commit_offset(owner=0, "),
+}
+
+
+@pytest.mark.parametrize("protection", WRONG_STEPS, ids=str)
+def test_group_without_a_protection_is_rejected_at_the_wrong_step(monkeypatch, protection):
+    play, reason = WRONG_STEPS[protection]
+    group = Group(monkeypatch, ())
+    play(group)
+    assert (group.validated().verdict, group.validated().reason) == ("holds", "")
+    group = Group(monkeypatch, [protection])
+    play(group)
+    found = group.validated()
+    assert found.verdict == "violated"
+    assert found.reason.startswith(reason)
+
+
+def conforming(seeds, profile):
+    runs = {seed: run_seed(seed, profile, traced=True).traces.get("groups-848") for seed in seeds}
+    found = {seed: validated(trace.decode().splitlines()) for seed, trace in runs.items() if trace is not None}
+    assert {seed: one.reason for seed, one in found.items() if one.verdict != "holds"} == {}
+    return len(found)
+
+
+def test_simulated_group_conforms():
+    assert conforming([1], attrs.evolve(PROFILES["consumer-groups"], brokers=1, seconds=3)) == 1
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("first", range(0, 500, 50))
+def test_groups_conform_in_five_hundred_runs(first):
+    assert conforming(range(first, first + 50), PROFILES["consumer-groups"]) > 30

@@ -1,0 +1,115 @@
+"""Transactions behave like the model `transactions`. Without a protection they do not."""
+
+from itertools import count
+
+import pytest
+
+from support import sim_lab
+from support.traces import validated
+from tautolog.core.broker import Broker
+from tautolog.core.runtime.protections import Protection
+from tautolog.invariants.refinement.traces import Traces
+from tautolog.protocol.messages.end_txn import EndTxnRequest
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages.write_txn_markers import (
+    WritableTxnMarker,
+    WritableTxnMarkerTopic,
+    WriteTxnMarkersRequest,
+)
+from tautolog.protocol.records.record import build
+from tautolog.sim.clients.link import Destination
+from tautolog.sim.clients.transactions import TransactionalProducer
+
+PRODUCE, END_TXN, WRITE_MARKERS = 0, 26, 27
+SETTINGS = {"transaction.state.log.num.partitions": "1", "transaction.state.log.replication.factor": "1"}
+
+
+class Transactions:
+    """One broker and one transactional id. The first transaction is aborted, and the second one is open."""
+
+    def __init__(self, monkeypatch, without):
+        self.traces = Traces(count().__next__, Broker, "orders")
+        monkeypatch.setattr(sim_lab, "Broker", self.traces.make_broker)
+        self.lab = sim_lab.Lab(partitions=2, without=without, **SETTINGS)
+        self.producer = self.client("producer-1")
+        self.begin()
+        self.earlier = self.producer.node.producer_id, self.producer.node.epoch
+        self.producer.act(lambda now: self.producer.node.end(now, commit=False))
+        assert self.lab.until(self.producer.node.take_ended)
+        self.begin()
+
+    def client(self, host):
+        options = {"transactional_id": "id", "transaction_timeout_ms": 5000, "speaks": {WRITE_MARKERS: (2, 2)}}
+        return self.lab.client(host, TransactionalProducer, **options)
+
+    def begin(self):
+        self.producer.act(self.producer.node.begin)
+        assert self.lab.sent(self.producer, b"value").outcome == "ok"
+
+    def late(self, key, body):
+        """Send a request that looks like an old one, and wait for its answer."""
+        address = Destination(sim_lab.BROKER, 9092, "late")
+        answers = []
+        self.producer.act(lambda _: self.producer.node.call(address, key, lambda _: body, answers.append, highest=12))
+        assert self.lab.until(lambda: answers)
+
+    def validated(self):
+        return validated(self.traces.files()["transactions"].decode().splitlines())
+
+
+def late_batch(run):
+    producer_id, epoch = run.earlier
+    batch = build([(None, b"late")], producer_id=producer_id, producer_epoch=epoch, base_sequence=0, transactional=True)
+    run.late(
+        PRODUCE,
+        ProduceRequest("id", -1, 1000, [TopicProduceData("orders", bytes(16), [PartitionProduceData(1, batch)])]),
+    )
+
+
+def late_end(run):
+    run.late(END_TXN, EndTxnRequest("id", *run.earlier, committed=False))
+
+
+def late_marker(run):
+    topics = [WritableTxnMarkerTopic("orders", [0])]
+    producer_id, epoch = run.earlier
+    run.late(WRITE_MARKERS, WriteTxnMarkersRequest([WritableTxnMarker(producer_id, epoch + 1, False, topics, 0, 2)]))
+
+
+def timeout(run):
+    """The coordinator aborts the open transaction. Its producer does not know this, and aborts it, too."""
+    run.lab.run(6000)
+    run.producer.act(lambda now: run.producer.node.end(now, commit=False))
+    assert run.lab.until(run.producer.node.take_ended)
+    run.begin()
+
+
+def later_producer(run):
+    run.producer.act(lambda now: run.producer.node.end(now, commit=True))
+    assert run.lab.until(run.producer.node.take_ended)
+    later = run.client("producer-2")
+    later.act(later.node.initialise)
+    assert run.lab.until(lambda: later.node.producer_id >= 0)
+
+
+WRONG_STEPS = {
+    Protection.KIP_98_INIT_PRODUCER_ID_EPOCH: (later_producer, "init_producer_id"),
+    Protection.KAFKA_6119_TIMEOUT_EPOCH: (timeout, "abort_on_timeout"),
+    Protection.KIP_890_EPOCH_BUMP: (timeout, "prepare_abort"),
+    Protection.KIP_890_PRODUCE_EPOCH: (late_batch, "add_partition"),
+    Protection.KAFKA_17754_END_TXN_EPOCH: (late_end, "prepare_abort"),
+    Protection.KIP_1228_MARKER_EPOCH: (late_marker, "write_abort_marker"),
+}
+
+
+@pytest.mark.parametrize("protection", WRONG_STEPS, ids=str)
+def test_transaction_without_a_protection_is_rejected_at_the_wrong_step(monkeypatch, protection):
+    play, action = WRONG_STEPS[protection]
+    run = Transactions(monkeypatch, ())
+    play(run)
+    assert (run.validated().verdict, run.validated().reason) == ("holds", "")
+    run = Transactions(monkeypatch, [protection])
+    play(run)
+    found = run.validated()
+    assert found.verdict == "violated"
+    assert found.reason.startswith(f"{action}(")
