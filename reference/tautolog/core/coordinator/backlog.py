@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Generator, Iterable
-from typing import Final, Generic, TypeAlias, TypeVar, cast
+from typing import Final, Generic, TypeAlias, TypeVar
 
 from tautolog.common.steps import ENTRY
 from tautolog.core.runtime.runtime import Runtime
@@ -20,19 +20,9 @@ RETRY_MS: Final = 1000
 """The pause before a write to the log is repeated."""
 
 K = TypeVar("K")
-R = TypeVar("R")
 
 Attempt: TypeAlias = Generator[int, None, ErrorCode]
 """Work in slices that ends with an error code."""
-
-
-def at_once(work: Generator[int, None, R]) -> R:
-    """Do all slices of some work in this step, and return its result."""
-    try:
-        while True:
-            next(work)
-    except StopIteration as end:
-        return cast("R", end.value)
 
 
 class Backlog(Generic[K]):

@@ -15,9 +15,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final, TypeAlias
 
-from tautolog.common.steps import KIBIBYTE
+from tautolog.common.steps import KIBIBYTE, finish
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.coordinator.backlog import at_once
 from tautolog.core.coordinator.partitioned import partition_of
 from tautolog.core.coordinator.replay import Replay
 from tautolog.core.log.log import Log
@@ -141,7 +140,7 @@ class Journal:
                 pending.cancel()
             for known in (self._pending, self._sources, self._in_memory, self.epochs, self.unread):
                 known.clear()
-            at_once(self._unload(None))  # because a new topic with this name may have other partitions
+            finish(self._unload(None))  # because a new topic with this name may have other partitions
         topic = self._metadata.image.topics.get(self._topic)
         for topic_id, index in changes.partitions:
             if topic is not None and topic_id == topic.topic_id and not self._follows(index):

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Final, TypeAlias
 
-from tautolog.common.steps import ENTRY, RECORD
-from tautolog.core.coordinator.backlog import at_once
+from tautolog.common.steps import ENTRY, RECORD, finish
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import Batch, check
 from tautolog.protocol.records.control import ControlType, read_end_marker
@@ -48,7 +47,7 @@ class Replay:
 
         Return the records that are valid from now on: those of this batch, or those of a transaction that has ended.
         """
-        return at_once(self.adding(batch, chunk, start_offset))
+        return finish(self.adding(batch, chunk, start_offset))
 
     def adding(self, batch: Batch, chunk: Buffer, start_offset: int) -> Generator[int, None, list[Pair]]:
         """The same as `add`, in slices."""

@@ -10,10 +10,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from tautolog.common.steps import ENTRY, RECORD
+from tautolog.common.steps import ENTRY, RECORD, finish
 from tautolog.core.channel import BrokerChannel
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.coordinator.backlog import Attempt, at_once
+from tautolog.core.coordinator.backlog import Attempt
 from tautolog.core.coordinator.journal import Journal, Replay, partition_of
 from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.joining import Joining
@@ -175,7 +175,7 @@ class GroupCoordinator:
 
     def delete(self, group_id: str) -> ErrorCode:
         """Delete a group without members, and its offsets, in this step."""
-        return at_once(self.deleting(group_id))
+        return finish(self.deleting(group_id))
 
     def deleting(self, group_id: str) -> Attempt:
         """The same in slices. Meanwhile the group refuses all requests, so that it stays empty."""

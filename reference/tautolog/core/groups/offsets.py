@@ -12,9 +12,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from tautolog.common.steps import ENTRY, RECORD
+from tautolog.common.steps import ENTRY, RECORD, finish
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.coordinator.backlog import Attempt, Backlog, at_once
+from tautolog.core.coordinator.backlog import Attempt, Backlog
 from tautolog.core.coordinator.journal import Journal, partition_of
 from tautolog.core.coordinator.partitioned import unlink
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
@@ -388,7 +388,7 @@ class Offsets:
 
     def expire(self, group: Group) -> None:
         """Delete the expired offsets of one group in this step. If a write fails, the next call tries again."""
-        at_once(self.remove(group.group_id, self.expired))
+        finish(self.remove(group.group_id, self.expired))
 
 
 def _per_slice(group_id: str) -> int:

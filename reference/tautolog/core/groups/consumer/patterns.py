@@ -10,8 +10,7 @@ from collections.abc import Generator, Iterable
 from functools import lru_cache
 from typing import Any, Final
 
-from tautolog.common.steps import RECORD
-from tautolog.core.coordinator.backlog import at_once
+from tautolog.common.steps import RECORD, finish
 from tautolog.core.runtime.reloading import Part
 
 CHANGES = Part.GROUPS
@@ -63,7 +62,7 @@ def check(pattern: str) -> None:
 
 def matching(pattern: str, names: Iterable[str]) -> tuple[str, ...]:
     """Return the names that match as a whole, sorted. An expression that only another broker has accepted matches nothing."""
-    return at_once(searching(pattern, names))
+    return finish(searching(pattern, names))
 
 
 def searching(pattern: str, names: Iterable[str]) -> Generator[int, None, tuple[str, ...]]:
