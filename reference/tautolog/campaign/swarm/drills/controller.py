@@ -15,8 +15,7 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.campaign.swarm.drills.nodes import Nodes, Process, host_of
-from tautolog.campaign.swarm.operators.topics import creation, deletion, growth, move
+from tautolog.campaign.swarm.drills.nodes import DrillCluster
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.features import SUPPORTED
@@ -34,9 +33,11 @@ from tautolog.protocol.messages.broker_registration import BrokerRegistrationReq
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
 from tautolog.protocol.messages.report_logs import ReportedEpoch, ReportedLog, ReportLogsRequest
 from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
+from tautolog.sim import requests
 from tautolog.sim.choices import Stream
 from tautolog.sim.cluster import CLUSTER_ID, CONTROLLER_ID, NODE_PORT
 from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.stepped.cluster import SteppedProcess, host_of
 
 _SESSION_MS: Final = 900
 _ROUNDS: Final = 125
@@ -68,7 +69,7 @@ class ControllerDrill:
             "leader.imbalance.check.interval.seconds": "2",
             "metadata.log.max.record.bytes.between.snapshots": stream.pick(["100000", "5000"]),
         }
-        self._nodes = Nodes(stream, [CONTROLLER_ID], settings, without)
+        self._nodes = DrillCluster(stream, [CONTROLLER_ID], settings, without)
         self._ids = list(range(1, stream.between(3, 4) + 1))
         self._racks = stream.pick([1, 2, 3])
         self._features = [Feature(data_version.FEATURE, data_version.FIRST, data_version.CURRENT)] * stream.below(2)
@@ -90,7 +91,7 @@ class ControllerDrill:
             if stream.happens(50_000):
                 nodes.refuse_writes(CONTROLLER_ID)
             stream.pick(acts)()
-            nodes.disks[CONTROLLER_ID].heal()
+            nodes.processes[CONTROLLER_ID].disk.heal()
             nodes.run(stream.pick([0, 0, 1, 12]))
             self._recover()
             timers.finish(nodes.running)
@@ -100,7 +101,7 @@ class ControllerDrill:
                 loads.before_restart(nodes.running)
 
     @property
-    def _controller(self) -> Process:
+    def _controller(self) -> SteppedProcess:
         return self._nodes.up[CONTROLLER_ID]
 
     @property
@@ -108,14 +109,14 @@ class ControllerDrill:
         return self._controller.node.controller.image
 
     def _recover(self) -> None:
-        self._nodes.start(CONTROLLER_ID)
+        self._nodes.start_node(CONTROLLER_ID)
         quorum = self._controller.node.quorum
         if quorum.leader is None and not self._nodes.run(1000, lambda: quorum.leader is not None):
             self._nodes.fail("the only voter does not become the active controller", Guarantee.PROGRESS)
 
     def _ask(self, body: Message, then: Callable[[Any], None] = lambda _: None, peer: Peer | None = None) -> None:
         self._recover()
-        self._nodes.ask(self._controller, body, then, peer)
+        self._nodes.forward(self._controller, body, then, peer)
 
     def _partition(self) -> tuple[Topic, int, Partition] | None:
         found = [(topic, *one) for topic in self._image.topics.values() for one in enumerate(topic.partitions)]
@@ -279,7 +280,7 @@ class ControllerDrill:
         if (found := self._partition()) is not None:
             topic, index, state = found
             cancels = (state.adding or state.removing) and self._stream.below(2)
-            body = move(topic.name, index, None if cancels else self._replicas())
+            body = requests.reassign(topic.name, index, None if cancels else self._replicas())
             body.allow_replication_factor_change = self._stream.below(5) > 0
             self._ask(body)
             if self._stream.below(2):
@@ -303,14 +304,14 @@ class ControllerDrill:
 
     def _create(self) -> None:
         for name in _TOPICS:
-            self._ask(creation(name, self._stream.between(1, 2), {}))
+            self._ask(requests.create_topic(name, self._stream.between(1, 2)))
 
     def _change_topic(self) -> None:
         name = self._stream.pick(_TOPICS)
         if self._stream.below(2):
-            self._ask(deletion(name).body)
+            self._ask(requests.delete_topic(name))
         if name in self._image.topics:
-            self._ask(growth(name, 3, None))
+            self._ask(requests.create_partitions(name, 3))
         else:
             self._create()  # with short slices, a broker restarts before the topic is written
             self._return(self._stream.pick(self._ids))

@@ -10,19 +10,20 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from tautolog.campaign.swarm.drills.nodes import Nodes, Process
+from tautolog.campaign.swarm.drills.nodes import DrillCluster
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.runtime.protections import Protection
 from tautolog.invariants.cluster.confirmations import succeeded
 from tautolog.invariants.loading.metadata import MetadataLoads
-from tautolog.protocol.messages import incremental_alter_configs as altering
 from tautolog.protocol.messages.add_raft_voter import AddRaftVoterRequest, Listener
 from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
 from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
+from tautolog.sim import requests
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import Event, Operation
 from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.stepped.cluster import SteppedProcess
 
 _TIMEOUT_MS: Final = 400
 _ROUNDS: Final = 12
@@ -30,6 +31,11 @@ _SETTLE_MS: Final = 60_000
 _REFUSED: Final[tuple[Operation, ...]] = ("append", "replace", "read", "read", "remove", "truncate")
 _SUBJECTS: Final = 8
 """The changes replace each other, so that a snapshot stays small."""
+
+
+def _resign(process: SteppedProcess, _now: object) -> None:
+    """If this node leads, let another voter replace it."""
+    process.node.quorum.end_epoch()
 
 
 class QuorumDrill:
@@ -50,10 +56,10 @@ class QuorumDrill:
             "metadata.log.max.record.bytes.between.snapshots": stream.pick([100_000, 1000, 400, 400]),
         }
         ids = list(range(1, stream.pick([3, 3, 3, 3, 4, 5, 2]) + 1))
-        self._nodes = Nodes(stream, ids, {name: str(value) for name, value in settings.items()}, without)
+        self._nodes = DrillCluster(stream, ids, {name: str(value) for name, value in settings.items()}, without)
         self._nodes.on_step = self._stepped
-        for node_id, disk in self._nodes.disks.items():
-            disk.observers.append(partial(self._written, node_id))
+        for node_id, process in self._nodes.processes.items():
+            process.disk.observers.append(partial(self._written, node_id))
         self._wiped = stream.pick(ids) if len(ids) > 2 and stream.happens(200_000) else None
         """This node loses its disk once. The others stay voters, because they are the only majority then."""
         self._in_turn = self._wiped is not None and stream.happens(600_000)
@@ -69,24 +75,23 @@ class QuorumDrill:
         """Raises `BrokenInvariant`, or the error that stops a node."""
         nodes, stream = self._nodes, self._stream
         self._settle()
-        scenes: list[Callable[[], None]] = [self._diverge, self._diverge, self._overtake, self._leave_behind]
-        scenes += [self._change_voters, self._change_voters, self._slow_down, self._fail_disk, self._leave]
-        scenes = [scene for scene in scenes if not self._in_turn or scene != self._change_voters]
-        scenes = [self._diverge, self._at_a_moment, *stream.some(scenes, 500_000)]
+        scenarios: list[Callable[[], None]] = [self._diverge, self._diverge, self._overtake, self._leave_behind]
+        scenarios += [self._change_voters, self._change_voters, self._slow_down, self._fail_disk, self._leave]
+        scenarios = [one for one in scenarios if not self._in_turn or one != self._change_voters]
+        scenarios = [self._diverge, self._at_a_moment, *stream.some(scenarios, 500_000)]
         wipe = stream.below(_ROUNDS)
         for number in range(_ROUNDS):
             again = self._in_turn and self._all_vote()
             if again:
                 self._wiped = stream.pick(nodes.ids)
             if self._wiped is not None and (again or (number == wipe and not self._in_turn)):
-                nodes.end(self._wiped, power=False)
-                nodes.disks[self._wiped].wipe()
-                nodes.start(self._wiped)
+                nodes.wipe(self._wiped)
+                nodes.start_node(self._wiped)
                 if self._in_turn and (node_id := self._wait("voters", timeouts=2)) is not None:
                     self._soon()
                     if stream.below(2) == 0:
                         self._strike(node_id)
-            stream.pick(scenes)()
+            stream.pick(scenarios)()
             self._repair(stream.pick([300_000, 700_000, 1_000_000]))
         self._has_faults = False
         self._settle()
@@ -100,7 +105,7 @@ class QuorumDrill:
 
     # what happens
 
-    def _stepped(self, process: Process) -> None:
+    def _stepped(self, process: SteppedProcess) -> None:
         quorum = process.node.quorum
         if isinstance(quorum.role, Leader) and quorum.log.voters.latest_offset >= quorum.high_watermark:
             self._moments["voters"] = process.node_id
@@ -125,11 +130,11 @@ class QuorumDrill:
         nodes, kind = self._nodes, self._stream.below(5)
         if kind < 2:
             nodes.end(node_id, power=kind == 0 or self._stream.below(2) == 0)
-            nodes.start(node_id)
+            nodes.start_node(node_id)
         elif kind == 2:
-            nodes.slowest_sync_ms[node_id] = self._stream.pick([30, _TIMEOUT_MS])
+            nodes.processes[node_id].slowest_sync_ms = self._stream.pick([30, _TIMEOUT_MS])
             for process in list(nodes.up.values()):
-                process.resign()
+                process.run(partial(process.step, partial(_resign, process)))
 
     def _wait(self, *moments: str, timeouts: int = 3) -> int | None:
         """Run until one of these steps, and return its node."""
@@ -137,13 +142,9 @@ class QuorumDrill:
         self._nodes.run(timeouts * _TIMEOUT_MS, lambda: any(one in self._moments for one in moments))
         return next((self._moments[one] for one in moments if one in self._moments), None)
 
-    def _leader(self) -> Process | None:
+    def _leader(self) -> SteppedProcess | None:
         """The newest active controller. If there is none, wait for one."""
-
-        def newest() -> Process | None:
-            leaders = (one for one in self._nodes.up.values() if one.node.quorum.leader is not None)
-            return max(leaders, key=lambda one: one.node.quorum.epoch, default=None)
-
+        newest = self._nodes.controller
         if newest() is None and not self._nodes.run(_TIMEOUT_MS, newest):
             self._repair(1_000_000)
             self._nodes.run(3 * _TIMEOUT_MS, newest)
@@ -161,15 +162,13 @@ class QuorumDrill:
 
     # what the drill does
 
-    def _write(self, leader: Process, most: int = 3) -> None:
+    def _write(self, leader: SteppedProcess, most: int = 3) -> None:
         for _ in range(self._stream.between(1, most)):
             self._changes += 1
             name, number = f"drill-{self._changes % _SUBJECTS}", 100 + self._changes
-            config = altering.AlterableConfig("interval.ms", 0, str(number))
-            resource = altering.AlterConfigsResource(Resource.CLIENT_METRICS, name, [config])
-            body = altering.IncrementalAlterConfigsRequest([resource])
+            body = requests.alter_configs(name, {"interval.ms": number}, Resource.CLIENT_METRICS)
             # A deposed controller cannot commit, so the numbers of a subject grow in the committed log.
-            self._nodes.ask(leader, body, partial(self._answered, name, number))
+            self._nodes.forward(leader, body, partial(self._answered, name, number))
 
     def _answered(self, name: str, number: int, answer: Any) -> None:
         if not isinstance(answer, int) and succeeded(answer):
@@ -186,19 +185,20 @@ class QuorumDrill:
             return
         nodes.end(node_id, power=kind > 2)
         if kind % 2:
-            nodes.start(node_id)
+            nodes.start_node(node_id)
 
     def _repair(self, per_million: int) -> None:
         nodes = self._nodes
         for node_id in self._stream.some(nodes.ids, per_million):
             nodes.cut = {link for link in nodes.cut if node_id not in link}
             nodes.delays_ms = {link: ms for link, ms in nodes.delays_ms.items() if node_id not in link}
-            nodes.slowest_sync_ms[node_id] = min(nodes.slowest_sync_ms[node_id], 10)
-            nodes.disks[node_id].heal()
-            nodes.disks[node_id].capacity = None
-            nodes.start(node_id)
+            process = nodes.processes[node_id]
+            process.slowest_sync_ms = min(process.slowest_sync_ms, 10)
+            process.disk.heal()
+            process.disk.capacity = None
+            nodes.start_node(node_id)
 
-    # scenes
+    # scenarios
 
     def _diverge(self) -> None:
         """A leader appends what few others get, and is lost. So may be the next ones, before they have committed anything."""
@@ -214,7 +214,7 @@ class QuorumDrill:
             if len(self._nodes.up) <= len(self._nodes.ids) // 2:
                 for node_id in self._nodes.ids:
                     if node_id != leader.node_id:
-                        self._nodes.start(node_id)
+                        self._nodes.start_node(node_id)
             leader = self._nodes.up.get(self._wait("leader") or 0)
 
     def _at_a_moment(self) -> None:
@@ -251,7 +251,7 @@ class QuorumDrill:
         if (leader := self._leader()) is not None:
             self._write(leader, 6)
             self._nodes.run(40)
-        self._nodes.start(deposed.node_id)
+        self._nodes.start_node(deposed.node_id)
         self._wait("fetched snapshot", "truncation", timeouts=1)
 
     def _change_voters(self) -> None:
@@ -259,21 +259,22 @@ class QuorumDrill:
         nodes, stream, leader = self._nodes, self._stream, self._leader()
         if leader is None:
             return
+        quorum = leader.node.quorum  # the leader may end meanwhile
         if stream.below(2):
             self._cut(leader.node_id, stream.pick([1_000_000, 400_000]))
             self._write(leader)
             self._soon()
         for _ in range(stream.between(1, 3)):
-            voters = leader.node.quorum.voters
+            voters = quorum.voters
             node_id = self._wiped or stream.pick(
                 [leader.node_id, *nodes.ids, *(one for one in nodes.ids if one not in voters)]
             )
             if (known := voters.get(node_id)) is not None:
-                nodes.ask(leader, RemoveRaftVoterRequest(None, node_id, known.voter_directory_id))
+                nodes.forward(leader, RemoveRaftVoterRequest(None, node_id, known.voter_directory_id))
             else:
                 voter = nodes.voter(node_id)
                 listeners = [Listener(*voter.endpoints[0])]
-                nodes.ask(leader, AddRaftVoterRequest(None, 1000, node_id, voter.voter_directory_id, listeners))
+                nodes.forward(leader, AddRaftVoterRequest(None, 1000, node_id, voter.voter_directory_id, listeners))
             if stream.below(2):
                 self._write(leader)
             self._soon()
@@ -285,7 +286,7 @@ class QuorumDrill:
         nodes, stream = self._nodes, self._stream
         for link in stream.some([(one, other) for one in nodes.ids for other in nodes.ids], 400_000):
             nodes.delays_ms[link] = stream.pick([_TIMEOUT_MS // 8, _TIMEOUT_MS, 2 * _TIMEOUT_MS])
-        nodes.slowest_sync_ms[stream.pick(nodes.ids)] = _TIMEOUT_MS
+        nodes.processes[stream.pick(nodes.ids)].slowest_sync_ms = _TIMEOUT_MS
         if (leader := self._leader()) is not None:
             self._write(leader)
             nodes.run(stream.pick([0, _TIMEOUT_MS]))
@@ -297,8 +298,8 @@ class QuorumDrill:
         """A disk refuses calls while the log grows, and perhaps during an election."""
         nodes, stream, leader = self._nodes, self._stream, self._leader()
         for node_id in stream.some(nodes.ids, 500_000):
-            disk = nodes.disks[node_id]
-            nodes.refusing.add(node_id)
+            disk = nodes.processes[node_id].disk
+            nodes.processes[node_id].disk_may_fail = True
             if stream.below(4):
                 disk.fail(stream.pick(_REFUSED), after=stream.below(3), times=stream.pick([1, 1, 3]))
             else:
@@ -317,7 +318,7 @@ class QuorumDrill:
             return
         process = self._stream.pick([leader, *self._nodes.up.values()])
         if self._with_brokers and self._stream.below(2):
-            self._nodes.ask(leader, UnregisterBrokerRequest(process.node_id))
+            self._nodes.forward(leader, UnregisterBrokerRequest(process.node_id))
         else:
             process.run(partial(process.step, process.node.leave))
         self._nodes.run(_TIMEOUT_MS // 2)
