@@ -21,9 +21,10 @@ and none waits for a later request.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from itertools import filterfalse, islice
+from itertools import filterfalse, islice, repeat
 from operator import attrgetter
 from typing import Final
 
@@ -170,84 +171,101 @@ class _Produce:
         batches: list[PartitionProduceData],
         checks: list[Checked | None] | None,
     ) -> list[PartitionProduceResponse]:
-        """The first reason to refuse a batch decides its error. `Partition.append` checks the records and the producer.
-
-        If a batch is appended, none of these reasons applies to the next batches of its producer and partition. So they may join it.
-        """
-        broker, version, acks = self.broker, self.request.version, self.body.acks
-        replicas, earlier, now = broker.replicas, broker.refused_batches, broker.now
-        error, outside, count = self.error, self.outside, len(batches)
+        """Answer each batch in turn: it is refused, or it is appended together with those behind it that may join it."""
+        replicas = self.broker.replicas
         answers: list[PartitionProduceResponse] = []
-        at = end = 0
-        while at < count:
-            if self.refused and not acks and self.request.run:
+        waiting = deque(zip(batches, checks or repeat(None), strict=False))
+        while waiting:
+            if self.refused and not self.body.acks and self.request.run:
                 break  # the connection ends, so the later requests are lost
-            data = batches[at]
+            data, checked = waiting.popleft()
             index = data.index
-            checked = None if checks is None else checks[at]
-            at += 1
             partition = replicas.partitions.get((name, index)) or replicas.open_now(name, index)
-            if error:
-                appended = Appended(error)
-            elif partition is None:
-                appended = Appended(unknown_id or replicas.missing(name, index))
-            elif version < _ZSTD_SINCE and marked_zstd(data.records):
-                appended = Appended(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
-            elif acks not in {-1, 0, 1}:
-                appended = Appended(ErrorCode.INVALID_REQUIRED_ACKS)
-            elif name in INTERNAL and self.request.client_id != ADMIN_CLIENT_ID:
-                appended = Appended(ErrorCode.INVALID_TOPIC_EXCEPTION)
-            elif not partition.leads or (checks and checked is None):
-                # If this broker did not lead while the checks ran, the batch is unchecked, and may be too long for this step.
-                appended = Appended(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-            elif outside and (name, index) in outside:
-                appended = not_in_transaction(outside[name, index])
-            elif acks == ALL and not partition.has_quorum():
-                # The batch could not be committed now. It is refused before the append, so a retry makes no duplicate.
-                appended = Appended(ErrorCode.NOT_ENOUGH_REPLICAS, log_start_offset=partition.log_start_offset)
-            elif partition.log.config.remote_storage_enable and broker.tiering.backpressure.refuses(name):
-                appended = Appended(ErrorCode.KAFKA_STORAGE_ERROR, message=REFUSAL)
-            elif earlier.first and not earlier.admit(topic, data, partition, now.monotonic_ms):
-                # An earlier batch of this producer was refused, and must come again first.
-                appended = Appended(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, log_start_offset=partition.log_start_offset)
+            if self.error or partition is None:
+                appended = Appended(self.error or unknown_id or replicas.missing(name, index))
+            elif refusal := self._refusal(topic, data, partition, unchecked=bool(checks) and checked is None):
+                appended = refusal
             else:
-                following: Following = ()
-                if checks and at < count and batches[at].index == index:
-                    end = end if end > at else _end_of_partition(batches, at, version)
-                    following = zip(batches[at:end], checks[at:end], strict=True)
-                log = partition.log
-                size_before = log.size_bytes
-                appended = partition.append(data.records, now, checked, following)
-                if log.config.remote_storage_enable:
-                    wait_ms = broker.tiering.backpressure.count((name, index), log.size_bytes - size_before)
-                    self.wait_ms = max(self.wait_ms, wait_ms)
-                self.touched[partition] = None
-            answer = _answer(index, appended)
-            answers.append(answer)
+                # No reason to refuse applies to this batch, so none applies to the next ones of its producer and partition.
+                following = _neighbours(waiting, index, self.request.version) if checks and waiting else ()
+                appended = self._write(partition, data, checked, following)
+                if not appended.error:
+                    joined = [waiting.popleft()[0] for _ in appended.joined] if appended.joined else ()
+                    answers += self._accept(partition, appended, data, joined)
+                    continue
+            answers.append(_answer(index, appended))
+            self._remember_refusal(name, topic, data, appended.error)
+        return answers
 
-            if appended.error or partition is None:
-                self._remember_refusal(name, topic, data, appended.error)
-                continue
-            joined, end_offset = appended.joined, appended.end_offset
+    def _refusal(
+        self, topic: TopicProduceData, data: PartitionProduceData, partition: Partition, *, unchecked: bool
+    ) -> Appended | None:
+        """The first reason to refuse a batch decides its error. `Partition.append` then checks the records and the producer."""
+        broker, acks, name = self.broker, self.body.acks, partition.topic
+        if self.request.version < _ZSTD_SINCE and marked_zstd(data.records):
+            return Appended(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
+        if acks not in {-1, 0, 1}:
+            return Appended(ErrorCode.INVALID_REQUIRED_ACKS)
+        if name in INTERNAL and self.request.client_id != ADMIN_CLIENT_ID:
+            return Appended(ErrorCode.INVALID_TOPIC_EXCEPTION)
+        if not partition.leads or unchecked:
+            # If this broker did not lead while the checks ran, the batch is unchecked, and may be too long for this step.
+            return Appended(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if self.outside and (name, data.index) in self.outside:
+            return not_in_transaction(self.outside[name, data.index])
+        if acks == ALL and not partition.has_quorum():
+            # The batch could not be committed now. It is refused before the append, so a retry makes no duplicate.
+            return Appended(ErrorCode.NOT_ENOUGH_REPLICAS, log_start_offset=partition.log_start_offset)
+        if partition.log.config.remote_storage_enable and broker.tiering.backpressure.refuses(name):
+            return Appended(ErrorCode.KAFKA_STORAGE_ERROR, message=REFUSAL)
+        earlier = broker.refused_batches
+        if earlier.first and not earlier.admit(topic, data, partition, broker.now.monotonic_ms):
+            # An earlier batch of this producer was refused, and must come again first.
+            return Appended(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, log_start_offset=partition.log_start_offset)
+        return None
+
+    def _write(
+        self, partition: Partition, data: PartitionProduceData, checked: Checked | None, following: Following
+    ) -> Appended:
+        """Append a batch, and count it against the uploads of a tiered topic."""
+        log = partition.log
+        size_before = log.size_bytes
+        appended = partition.append(data.records, self.broker.now, checked, following)
+        if log.config.remote_storage_enable:
+            written = log.size_bytes - size_before
+            wait_ms = self.broker.tiering.backpressure.count((partition.topic, data.index), written)
+            self.wait_ms = max(self.wait_ms, wait_ms)
+        self.touched[partition] = None
+        return appended
+
+    def _accept(
+        self,
+        partition: Partition,
+        appended: Appended,
+        data: PartitionProduceData,
+        joined: Sequence[PartitionProduceData],
+    ) -> list[PartitionProduceResponse]:
+        """Return the answers for a batch and for those that have joined it, and let them wait until the records are safe."""
+        index, acks, end_offset = data.index, self.body.acks, appended.end_offset
+        answers = [_answer(index, appended)]
+        if joined:
+            time_ms, start_offset = appended.log_append_time_ms, appended.log_start_offset
+            answers += [
+                PartitionProduceResponse(index, _NONE, one.base_offset, time_ms, start_offset, [], None, _NO_LEADER)
+                for one in appended.joined
+            ]
+            end_offset = appended.joined[-1].next_offset
+        if self.broker.traffic is not None:
+            traffic = self.broker.traffic[partition.topic_id]
+            traffic.bytes_in += sum([len(one.records or b"") for one in (data, *joined)])
+            traffic.messages_in += end_offset - appended.base_offset
+        # A repeated batch is not appended again, but it waits like its first copy, which may not be safe yet.
+        uncommitted = acks == ALL and end_offset > partition.high_watermark
+        if uncommitted or (partition.flushes is not None and acks and end_offset > partition.flushed_offset):
+            self.awaited.append((partition, appended.end_offset, answers[0]))
             if joined:
-                time_ms, start_offset = appended.log_append_time_ms, appended.log_start_offset
-                answers += [
-                    PartitionProduceResponse(index, _NONE, one.base_offset, time_ms, start_offset, [], None, _NO_LEADER)
-                    for one in joined
-                ]
-                at += len(joined)
-                end_offset = joined[-1].next_offset
-            if broker.traffic is not None:
-                traffic = broker.traffic[partition.topic_id]
-                traffic.bytes_in += sum([len(one.records or b"") for one in batches[at - 1 - len(joined) : at]])
-                traffic.messages_in += end_offset - appended.base_offset
-            # A repeated batch is not appended again, but it waits like its first copy, which may not be safe yet.
-            uncommitted = acks == ALL and end_offset > partition.high_watermark
-            if uncommitted or (partition.flushes is not None and acks and end_offset > partition.flushed_offset):
-                self.awaited.append((partition, appended.end_offset, answer))
-                if joined:
-                    pairs = zip(joined, answers[-len(joined) :], strict=True)
-                    self.awaited += [(partition, one.base_offset + one.record_count, own) for one, own in pairs]
+                pairs = zip(appended.joined, answers[1:], strict=True)
+                self.awaited += [(partition, one.base_offset + one.record_count, own) for one, own in pairs]
         return answers
 
     def _remember_refusal(
@@ -368,13 +386,12 @@ class _Produce:
         return self._conclude(topics)
 
 
-def _end_of_partition(batches: list[PartitionProduceData], first: int, version: int) -> int:
-    """Return where the neighbours with the same partition end. A batch that this version must not have ends them, too."""
-    index = batches[first].index
-    for at in range(first, len(batches)):
-        if batches[at].index != index or (version < _ZSTD_SINCE and marked_zstd(batches[at].records)):
-            return at
-    return len(batches)
+def _neighbours(waiting: Following, index: int, version: int) -> Following:
+    """The next batches, as long as they are for this partition. A batch that this version must not have ends them, too."""
+    for one in waiting:
+        if one[0].index != index or (version < _ZSTD_SINCE and marked_zstd(one[0].records)):
+            return
+        yield one
 
 
 def _name_of(broker: Services, topic: TopicProduceData) -> tuple[str, ErrorCode]:
